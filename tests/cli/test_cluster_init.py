@@ -331,3 +331,20 @@ def test_a_super_user_can_be_replaced(prod):
     (own,), file = super_users(prod), prod / "common.properties"
     file.write_text(file.read_text().replace("User:admin", "User:ann"))
     assert (init(prod), super_users(prod)) == (0, {own.replace("User:admin", "User:ann")})
+
+
+def test_backups_get_a_key_once_also_in_an_older_folder(prod, capsys):
+    options = " --secrets-key-file /etc/barnabas/backup/key --without-logins"
+    unit = prod / "machines/one/systemd/barnabas-backup.service"
+    text, key, copies = unit.read_text(), prod / "backup.key", [*prod.glob("machines/*/backup/key")]
+    assert options in text
+    assert [each.read_text() for each in copies] == [key.read_text()] * 3
+    key.unlink()
+    assert init(prod) == Exit.NOT_FOUND  # A new key would not open the backups that exist.
+    for each in copies:
+        each.unlink()
+    unit.write_text(text.replace(options, "").replace("7d", "30d"))
+    assert init(prod) == 0
+    assert unit.read_text() == text.replace("7d", "30d")
+    assert copies[0].read_text() == key.read_text()
+    assert "backup.key" in capsys.readouterr().err

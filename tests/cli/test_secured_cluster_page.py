@@ -128,6 +128,7 @@ def replace_a_machine(machines):
 
 def restore(machines):
     login = "--command-config /etc/barnabas/backup/client.properties"
+    login += " --secrets-key-file /etc/barnabas/backup/key --without-logins"
     machines.run(f"barnabas backup create $LOCATION {login}; systemctl stop {SERVICES}", "kafka2")
     for host in reversed(HOSTS):
         machines.run("systemctl stop barnabas; rm -r /var/lib/barnabas", host)

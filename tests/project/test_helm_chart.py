@@ -65,7 +65,12 @@ VALUES = {
         "tls": {"secret": "own", "subject": "CN=kafka,O=Shop"},
         "spread": {"zones": False, "machines": False},
         "external": {"enabled": True, "type": "NodePort", "host": "kafka.example.com"},
-        "backup": {"enabled": True, "location": "s3://backups/shop", "extraArgs": ["--full"]},
+        "backup": {
+            "enabled": True,
+            "location": "s3://backups/shop",
+            "keySecret": "k",
+            "extraArgs": ["--full"],
+        },
     },
 }
 VOLUMES_PATH = f"/api/v1/namespaces/kafka/configmaps/{NAME}-volumes"
@@ -293,6 +298,7 @@ REFUSED = {
     "Set external.host": {"external": {"enabled": True}},
     "needs {id}": {"external": {"enabled": True, "host": "kafka.example.com"}},
     "must be a bucket": {"backup": {"enabled": True, "location": "/tmp/backups"}},
+    "Set backup.keySecret": {"backup": {"enabled": True, "location": "s3://backups/shop"}},
     "deleted with its pod": {
         "backup": {**PARTS["backup"], "volumes": [{"name": "backups", "emptyDir": {}}]}
     },

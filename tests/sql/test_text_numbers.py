@@ -10,7 +10,7 @@ import pytest
 
 from barnabas.console.filters import Filter
 from barnabas.serialization import RegistryClient, Schema, header
-from barnabas.sql import Session
+from barnabas.sql import Session, SqlError
 from tests.serialization.registry import unchecked_registry
 from tests.sql.querying import rows, send
 
@@ -86,7 +86,6 @@ PLACES = [
     "select max(value) from (unpivot (select {0} as v from t) on v)",
     "select max(p.v) from (select {{'v': {0}}} as p from t)",
     "select min(n) from t where {0} >= all (select {0} from t)",
-    "select min(n) from t where {0} > '100'",
 ]
 """Each gives 120 if it orders numbers, and another of the `NUMBERS` if it orders text."""
 
@@ -149,10 +148,8 @@ ORDERS = [
     "select median(p) from prices",
     "pivot (select p, 1 as k from prices) on k in (1) using min(p)",
     "select unnest(list(p order by p)) from prices",
-    "select p from prices where p between '9.50' and '100' order by n",
-    "select p from prices where (p, n) > ('9.50', -1) order by n",
+    "select p from prices where p > '0' order by n",
     "select p from prices where p > (select min(p) from prices where n < 2) order by n",
-    "select p from prices where (select max(p) from prices where n < 2) > '50' order by n",
     "select b.p from prices a join prices b on a.p < b.p where a.n = 0 order by b.n",
 ]
 
@@ -173,6 +170,31 @@ def test_numbers_in_text_have_the_order_of_a_decimal_column(fresh_kafka):
         assert summary == {"min": "-25.00"}
         assert rows(session, "select max(p::text) p from prices") == [{"p": "9007199254740993"}]
         assert rows(session, "select min(p) p from prices where p like '%.__'") == [{"p": "-3.25"}]
+
+
+def test_a_quoted_bound_that_could_be_a_prefix_or_a_number_stops_the_query(fresh_kafka):
+    send(fresh_kafka, "t", [{"zip": zip, "l": [zip]} for zip in ("10001", "94103", "95014")])
+    with Session({"bootstrap.servers": fresh_kafka.bootstrap_servers}) as session:
+        for condition in (
+            "zip >= '94' and zip < '95'",
+            "zip between '94' and '94999'",
+            "'95' > zip",
+            "zip >= '9' || '4'",
+            "(zip, 1) > ('94', 0)",
+            "l[1] < '95'",
+            "(select max(zip) from t) < '96'",
+            "zip < any (select '95')",
+            "exists (from (select '94' lo, '95' hi) where zip >= lo and zip < hi)",
+        ):
+            with pytest.raises(SqlError, match=r"without quotes. For text, write `\w+::text`"):
+                pytest.fail(f"{condition}: {rows(session, f'select zip from t where {condition}')}")
+        for condition in (
+            "zip::text >= '94' and zip::text < '95'",
+            "zip >= '94000' and zip < '95000'",
+            "zip >= 94000 and zip < 95000",
+        ):
+            found = rows(session, f"select _offset from t where {condition}")
+            assert found == [{"_offset": 1}], condition
 
 
 @pytest.mark.parametrize("clock", ["", "103000", "103000250"])

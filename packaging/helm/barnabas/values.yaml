@@ -121,6 +121,8 @@ backup:
   enabled: false
   # s3://bucket/prefix with keys from `envFrom`, or a folder under one of `volumeMounts`.
   location: ""
+  # Required. A Secret of yours whose key `key` encrypts the logins, connectors and webhooks.
+  keySecret: ""
   every: 1h
   keep: 48
   # More options of `barnabas backup create`, such as [--throttle, 50MB].

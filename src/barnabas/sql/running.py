@@ -242,7 +242,8 @@ class Query:
             sql = compared_as_times(self.cursor, self._keyed, spools).sql
             tried = found if sql == self.sql else peek(self.cursor, sql, [s.topic for s in spools])
             # Whether a field's texts are all numbers is known only at the end of the range.
-            tried = tried if ordered_as_numbers(self.cursor, sql, spools) == sql else None
+            if ordered_as_numbers(self.cursor, sql, spools, is_sample=True) != sql:
+                tried = None
             widen = partial(self._widen, samples)
             if tried and (early := tried.rows(self.cursor, fields, types.values(), widen)):
                 return spools, early

@@ -4,22 +4,26 @@ As text, '10' is less than '9'. A field is ordered as numbers if `sum` would tak
 It stays text: only the operands of the ordering are replaced, each by its *sort key*. A function that
 returns an operand gets the key and the text together, and the key is cut off its result.
 
+A quoted bound may mean either order: `price > '9'` a number, and `zip >= '94'` a prefix. So the query
+fails if the two orders put any of the field's values on different sides of it.
+
 For the warning, each value that is still ordered is traced back to an expression over the topics.
 DuckDB then gives that expression's type and its first values, whichever functions lead to it.
 """
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from copy import deepcopy
-from itertools import cycle
+from itertools import cycle, product
 from typing import Any, Final
 
 import duckdb
 
 from barnabas.rows.comparisons import COMPACT_TIME, NUMBER
 from barnabas.rows.inference import FieldPath
-from barnabas.sql.fields import ITEM
+from barnabas.sql.errors import SqlError
+from barnabas.sql.fields import ITEM, Field
 from barnabas.sql.spool import Spool
 from barnabas.sql.tracing import (
     INEQUALITIES,
@@ -73,6 +77,10 @@ _WARNING: Final = (
     "{0}: {1} holds numbers as text, and is ordered or compared as text, where '10' is less than "
     "'9'; write `try_cast({1} as double)` for numbers, or `{1}::text` to keep this order"
 )
+_AMBIGUOUS: Final = (
+    "{0}: {1} holds numbers as text, and comparing it with {2} gives another result as numbers than "
+    "as text. For numbers, write {3} without quotes. For text, write `{1}::text`."
+)
 _ORDERS_A_LIST: Final = re.compile(r"((list|array)_)?(min|max|median|(reverse_)?sort|grade_up)")
 _ITEMS: Final = {
     "unnest": "unnest({})",
@@ -81,8 +89,13 @@ _ITEMS: Final = {
 """For each table function, an expression that gives the same values."""
 
 
-def ordered_as_numbers(cursor: Any, sql: str, spools: list[Spool]) -> str:
-    """Rewrite a query. The views of the spools must exist."""
+def ordered_as_numbers(
+    cursor: Any, sql: str, spools: list[Spool], *, is_sample: bool = False
+) -> str:
+    """Rewrite a query. The views of the spools must exist.
+
+    Raises `SqlError` for an ambiguous bound, unless later records may still make the field text.
+    """
     tree, numbers = parse(cursor, sql), _Numbers(cursor, spools)
     if any(_ordered(n) or n.get("show_type") == "SUMMARY" for n in nodes(tree)):
         numbers.query(tree["statements"][0]["node"], {}, [])
@@ -91,6 +104,8 @@ def ordered_as_numbers(cursor: Any, sql: str, spools: list[Spool]) -> str:
         with suppress(duckdb.Error):
             cursor.sql(sql)
             cursor.sql(changed := unparse(cursor, numbers.changed(tree)))
+            for path, bound in () if is_sample else numbers.bounds:
+                numbers.check(path, bound, tree)
             return changed
     return sql
 
@@ -102,11 +117,31 @@ class _Numbers(Rewriter):
         self._unsorted: set[int] = set()
         """The `id` of each item of an ORDER BY that stands for numbers in unknown expressions."""
         self._results: dict[int, list[Column]] = {}
+        self.bounds: list[tuple[FieldPath, Node]] = []
+        """Each field that is ordered as numbers, with a value of no topic that it is compared with."""
+
+    def check(self, path: FieldPath, bound: Node, tree: Node) -> None:
+        """Raise `SqlError` if `bound` is constant text, and the order decides about some value."""
+        sql = expression_sql(self._cursor, bound | {"alias": ""})
+        try:
+            texts = [text for (text,) in self._cursor.execute(f"select {sql}").fetchall()]
+        except duckdb.Error:
+            # It is a column that no topic has, so any quoted number of the query may be its value.
+            texts = [each for each in _strings(nodes(tree)) if _NUMBER.fullmatch(each)]
+        field = self._scalar(path)
+        for text in (each for each in texts if isinstance(each, str)):
+            key, quoted = _KEY.replace("$1", literal(text)), literal(text)
+            sides = (f"(v {op} {quoted}) <> (barnabas_number(v) {op} {key})" for op in "<>")
+            if field and field.has(self._cursor, " or ".join(sides)):
+                raise SqlError(_AMBIGUOUS.format(path[0], ".".join(field.path), quoted, text))
+
+    def _scalar(self, path: FieldPath) -> Field | None:
+        field = self.field(path[: len(path) - (path[-1] == LISTED)])
+        return field and (field.inner(ITEM) or field)
 
     def _decimal(self, path: FieldPath) -> str | None:
         if path not in self._decimals:
-            field = self.field(path[: len(path) - (path[-1] == LISTED)])
-            field = field and (field.inner(ITEM) or field)
+            field = self._scalar(path)
             self._decimals[path] = None
             if (
                 field
@@ -136,7 +171,9 @@ class _Numbers(Rewriter):
             sides = list(map(members, given))
             if sides[1:] and len({*map(len, sides)}) == 1:
                 for values in zip(*sides, strict=True):
-                    self._together(values, trace, _KEY)
+                    if self._together(values, trace, _KEY):
+                        paths = [path for each in values for path in trace(each)]
+                        self.bounds += product(paths, (e for e in values if not trace(e)))
         elif name != "order_modifier":
             sorts = operands(node.get("order_bys", {}))
             own = [each for each in given if any(each is other for other in arguments(node))]
@@ -162,9 +199,7 @@ class _Numbers(Rewriter):
             self._decimal, fields := tuple(path for each in given for path in trace(each))
         ):
             return False
-        texts = (
-            e["literal"]["text"] for e in given if e.get("literal", {}).get("kind") == "STRING"
-        )
+        texts = _strings(given)
         if any(e["class"] == "STAR" for e in given) or not all(map(_NUMBER.fullmatch, texts)):
             return False
         for each in given:
@@ -229,6 +264,10 @@ class _Numbers(Rewriter):
         made["from_table"]["subquery"]["node"] = self.changed(query)
         self.changes[id(query)] = made
         return made
+
+
+def _strings(given: Iterable[Node]) -> list[str]:
+    return [e["literal"]["text"] for e in given if e.get("literal", {}).get("kind") == "STRING"]
 
 
 def _each(template: str, is_list: bool) -> str:

@@ -29,6 +29,7 @@ PARTS = {
     "backup": {
         "enabled": True,
         "location": "/backups/shop",
+        "keySecret": "backup-key",
         "volumes": [{"name": "backups", "persistentVolumeClaim": {"claimName": "backups"}}],
         "volumeMounts": [{"name": "backups", "mountPath": "/backups"}],
     },

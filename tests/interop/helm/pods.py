@@ -35,6 +35,7 @@ class Pods:
         self.ca_file.write_text(authority.certificate)
         self.secrets = {
             "admin": {"password": f"{PASSWORD}\n"},
+            "backup-key": {"key": "sixteen bytes or more"},
             self._certificate["secretName"]: {
                 "ca.crt": authority.certificate,
                 "tls-combined.pem": own.key + own.certificate,

@@ -10,7 +10,7 @@ from random import Random
 import pytest
 import yaml
 
-from barnabas.admin import AclBindingFilter
+from barnabas.admin import AclBindingFilter, NewTopic
 from barnabas.client.errors import is_denial
 from barnabas.operations.apply.application import read_application
 from barnabas.operations.apply.rights import least_rights, line_to_add
@@ -22,7 +22,7 @@ from barnabas.server.authorization.principal import Principal
 from barnabas.server.authorization.standard_authorizer import StandardAuthorizer
 from barnabas.streams import KafkaStreams, StreamsBuilder
 from barnabas.sync import Admin, Consumer, Producer, ShareConsumer
-from tests.operations.apply.deployed import Checkout, secured, worker_on
+from tests.operations.apply.deployed import Checkout, secured, with_scram, worker_on
 from tests.support.waiting import eventually
 
 FILE = """
@@ -141,6 +141,42 @@ def test_each_program_works_and_reads_only_its_own(app, admin, caplog):
     assert app.apply(FILE)[:3] == (0, "Nothing to change.\n", "")
 
 
+@pytest.mark.interop
+@pytest.mark.release
+def test_each_program_works_on_apache_kafka(tmp_path, barnabas, monkeypatch, caplog):
+    monkeypatch.chdir(tmp_path)
+    file = FILE.replace("group: workers", "group: workers, attempts: 2")
+    with with_scram("kafka", tmp_path) as admin:
+        app, last = Checkout(tmp_path / "app", barnabas, admin), []
+        app.deploy(file + '  all: {reads: "*", group: all}\n')
+        caplog.clear()
+        for name, program in PROGRAMS.items():
+            program(app.settings(name))
+        assert [each.getMessage() for each in caplog.records if each.levelname != "INFO"] == []
+        with Admin(app.settings("all")) as own:
+            assert not [t for t in own.list_topics(list_internal=True) if t.startswith("_")]
+
+        def fail(job):
+            last.append(job.is_last_attempt)
+            raise ConnectionError
+
+        api(app.settings("api"))
+        with ShareConsumer("jobs", app.settings("worker"), group_id="workers") as queue:
+            eventually(lambda: (queue.process(fail, until_empty=True), len(last))[1] == 2)
+        assert last == [False, True]
+        assert [each.levelname for each in caplog.records].count("ERROR") == 1
+
+
+def test_a_worker_may_look_up_its_groups_limit_of_attempts(tmp_path):
+    acls = rights_in(tmp_path, FILE)["app.worker"]
+    assert {(each.name, each.operation.name) for each in acls} == {
+        ("jobs", "READ"),
+        ("barnabas-retry.jobs.workers", "READ"),
+        ("workers", "READ"),
+        ("workers", "DESCRIBE_CONFIGS"),
+    }
+
+
 def denials(caplog):
     """The operations and names that the node has refused."""
     lines = "\n".join(each.getMessage() for each in caplog.records if each.name == "barnabas.audit")
@@ -169,6 +205,8 @@ def test_without_any_one_acl_the_node_refuses_the_program(app, admin, name, capl
         # Streams looks at the configs of `orders` only for a time in the future, and DescribeConfigs
         # on its output is what the test above needs for `second`.
         allowing = [each for each in allowing if each.operation is not Operation.DESCRIBE_CONFIGS]
+        # A worker reads the topic of retried jobs only once that exists.
+        allowing = [each for each in allowing if not each.name.startswith("barnabas-retry.")]
         assert allowing
         # Create is needed only while the topics are missing.
         for acl in sorted(allowing, key=lambda acl: (acl.operation is not Operation.CREATE, acl)):
@@ -226,18 +264,14 @@ def test_connectors_work_with_their_own_rights(app, admin, tmp_path, caplog):
 
 
 @pytest.mark.slow
-def test_an_application_of_another_file_under_the_prefix_is_reported(
-    app, tmp_path, barnabas, admin
-):
+def test_a_topic_without_an_owner_under_the_prefix_is_reported(app, admin):
     first = "{name: a, topics: {t: }, programs: {p: {reads: t, streams: watch}}}"
-    second = "{name: b, programs: {p: {reads: t, streams: watch-2}}}"
-    other, expected = Checkout(tmp_path / "b", barnabas, admin), "a.p may read and delete watch-2-*"
     assert not app.deploy(first).err
-    assert expected in other.deploy(second).err
-    assert expected in app.deploy(first).err
-    denial = "acls: {user: a.p, topic: watch-2-, prefix: true, operations: all, deny: true}"
+    with Admin(admin) as root:
+        root.create_topics([NewTopic("watch-list", 1, 1)])
+    assert "a.p may read and delete watch-list" in app.deploy(first).err
+    denial = "acls: {user: a.p, topic: watch-list, operations: all, deny: true}"
     assert not app.deploy(f"{first[:-1]}, {denial}}}").err
-    assert not other.deploy(second).err
     assert "may get more rights" in app.apply(first).err
 
 

@@ -53,6 +53,12 @@ volumes:
         - configMap: {name: kube-root-ca.crt, optional: true}
         - configMap: {name: {{ include "barnabas.name" $ }}-volumes, optional: true}
   {{- end }}
+  {{- with $part.keySecret }}
+  - name: secrets-key
+    secret:
+      secretName: {{ quote . }}
+      items: [{key: key, path: key}]
+  {{- end }}
   {{- with $part.volumes }}
   {{- toYaml . | nindent 2 }}
   {{- end }}
@@ -85,6 +91,9 @@ volumeMounts:
   {{- if include "barnabas.recordsVolumes" $ }}
   - {name: first-volumes, mountPath: /etc/barnabas/first-volumes, readOnly: true}
   {{- end }}
+  {{- end }}
+  {{- if $part.keySecret }}
+  - {name: secrets-key, mountPath: /etc/barnabas/backup, readOnly: true}
   {{- end }}
   {{- with $part.volumeMounts }}
   {{- toYaml . | nindent 2 }}

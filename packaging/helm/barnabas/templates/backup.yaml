@@ -37,6 +37,9 @@ spec:
             - --every={{ .Values.backup.every }}
             - --keep={{ int .Values.backup.keep }}
             - --metrics-listener=:9405
+            {{- if .Values.backup.keySecret }}
+            - --secrets-key-file=/etc/barnabas/backup/key
+            {{- end }}
             {{- range .Values.backup.extraArgs }}
             - {{ quote . }}
             {{- end }}

@@ -70,6 +70,9 @@
       {{- fail "backup.location must be a bucket, or a folder under one of backup.volumeMounts." }}
     {{- end }}
   {{- end }}
+  {{- if and .enabled (not .keySecret) (not (contains "--secrets-key-file" (join " " .extraArgs))) }}
+    {{- fail "Set backup.keySecret, or backups lack the logins, connectors and webhooks. To make the Secret, run: kubectl create secret generic backup-key --from-literal=key=$(barnabas random-uuid)" }}
+  {{- end }}
 {{- end }}
 
 {{- /* `lookup` finds nothing under `helm template`, so Argo CD skips these. */ -}}

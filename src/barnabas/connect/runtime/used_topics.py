@@ -46,9 +46,8 @@ def used_topics(raw: Mapping[str, str]) -> UsedTopics:
     with suppress(ConnectError, KeyError):
         topics = _transformed(_written(plugin, raw) if plugin else topics, config, plugins)
     offsets = [*filter(None, [config.get("offsets.storage.topic", "*")])]
-    return UsedTopics(
-        (plugin and plugin.attribute) or "source", offsets, [*topics, *letters, *offsets]
-    )
+    is_mirror = plugin is not None and plugin.attribute == "MirrorSource"
+    return UsedTopics("mirror" if is_mirror else "source", offsets, [*topics, *letters, *offsets])
 
 
 def _written(plugin: Plugin, raw: Mapping[str, str]) -> Sequence[str]:

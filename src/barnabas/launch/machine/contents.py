@@ -30,6 +30,8 @@ _PORTS: Final = {"registry": 8081, "connect": 8083, "console": 8080, "backup": 9
 CONNECT_LOGIN: Final = "connect.properties"
 """Tells `barnabas apply` and `barnabas connect` how to reach Connect's REST API."""
 _ETC: Final = "/etc/barnabas"
+KEY_OPTIONS: Final = f"--secrets-key-file {_ETC}/backup/key --without-logins"
+"""With a key, backups have the connectors and webhooks. Only a super user could take the logins."""
 _SCRAM: Final = "SCRAM-SHA-512"
 _EDIT: Final = "# Edit this in the cluster's folder: install.sh replaces the machine's copy.\n"
 _ACLS: Final = """\
@@ -293,7 +295,7 @@ def _units(host: str, services: Collection[str]) -> dict[str, Editable]:
         "connect": "connect start --config {etc}/worker.properties --log-format json",
         "console": f"console {https} --ca-file {_ETC}/ca.pem "
         f"--schema-registry https://{format_address(host, 8081)}",
-        "backup": f"backup create ${{LOCATION}} {client} --every 1h --keep-for 7d "
+        "backup": f"backup create ${{LOCATION}} {KEY_OPTIONS} {client} --every 1h --keep-for 7d "
         f"--metrics-listener {format_address(_any_address(host), 9410)}",
         GATEWAY: f"gateway {https}",
     }

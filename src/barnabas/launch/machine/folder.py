@@ -1,6 +1,6 @@
 """Reads and updates a cluster's folder.
 
-The CA, the ids and the passwords are created once. If one is missing later, the run fails, because
+The CA, the ids, the passwords and the backups' key are created once. If one is missing later, the run fails, because
 a new one would not match the running cluster. All checks come before the first write.
 
 An operator's edit reaches a new machine if all the others have it, and outlives a removed one.
@@ -34,6 +34,7 @@ from barnabas.launch.machine.contents import (
     COMMON_SETTINGS,
     CONNECT_LOGIN,
     GATEWAY,
+    KEY_OPTIONS,
     USERS,
     Contents,
     Editable,
@@ -55,6 +56,7 @@ _APPLIED: Final = "common.applied"
 _NODE: Final = "node/server.properties"
 _WORKER: Final = "connect/worker.properties"
 _BACKUP: Final = ("backup/environment", "systemd/barnabas-backup.service")
+_BACKUP_KEY: Final = "backup.key"
 _MODES: Final = {"ca.pem": 0o644, "install.sh": 0o700}
 
 
@@ -143,6 +145,7 @@ class ClusterFolder:
         leaving = [each for each in removed if (self._path / _home(each)).exists()]
         for machine in leaving:
             self._keep_backup_settings(machine, editable)
+        self._give_backups_the_key()
         for machine in removed:
             self._replace_address(machine.host, [*editable, COMMON])
         pending[_APPLIED] = pending[COMMON]
@@ -201,6 +204,20 @@ class ClusterFolder:
                 self._pending[path] = worker.taking(REGISTRY_NAMES, new).text
             elif REGISTRY_NAMES.intersection(worker.differences(new)):
                 self.notes.append(f"{path} keeps its own settings for the schema registry.")
+
+    def _give_backups_the_key(self) -> None:
+        """Copy the key to each machine. The unit of a machine that had none starts to use it."""
+        paths = {home: f"{home}/backup/key" for home in map(_home, self.plan.machines)}
+        if not any(map(self._read, (_BACKUP_KEY, *paths.values()))):
+            self._pending[_BACKUP_KEY] = new_password() + "\n"
+            self.notes.append(
+                f"A restore will need {_BACKUP_KEY}. Keep a copy, apart from the backups."
+            )
+        for home, path in paths.items():
+            text = self._pending[unit := f"{home}/{_BACKUP[1]}"]
+            if not self._read(path) and "--secrets-key-file" not in text:
+                self._pending[unit] = re.sub(r"backup create \S+", rf"\g<0> {KEY_OPTIONS}", text)
+            self._pending[path] = self._need(_BACKUP_KEY)
 
     def _copy_shared_edits(self, files: dict[str, Editable]) -> None:
         """Copy the edits of service configs and units to new machines, if all others agree."""
