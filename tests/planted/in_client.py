@@ -15,6 +15,14 @@ SILENT = "tests/client/test_silent_brokers.py::test_"
 
 BUGS = (
     Bug(
+        "a running program takes the file of another cluster",
+        "That cluster's password goes to the old address.",
+        "host/credentials/environment.py",
+        "                _check_successor(old, new)\n",
+        "",
+        ("tests/client/test_new_login.py::test_a_file_for_another_cluster_changes_nothing",),
+    ),
+    Bug(
         "records without sequences are given up at a former leader",
         "It has stored them, and the new leader stores them again.",
         "client/watchdog.py",

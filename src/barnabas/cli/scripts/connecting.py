@@ -39,6 +39,7 @@ from barnabas.operations.properties_file import load_properties, read_text
 from barnabas.security.errors import SecurityConfigError
 from barnabas.security.jaas_file import parse_jaas_file
 from barnabas.security.layers import merged
+from barnabas.security.target import ADDRESS, Layer, Rank, resolve
 from barnabas.wire.errors import KafkaError
 from barnabas.wire.messages.describe_cluster_request import DescribeClusterRequest
 from barnabas.wire.messages.describe_cluster_response import DescribeClusterResponse
@@ -81,7 +82,9 @@ class Target:
         with click.Context(click.Command(None)):
             given_settings().file.update(self.given)
             defaults = {API_TIMEOUT: 60_000, **defaults}
-            return client_settings(self.brokers or "localhost", role, defaults, options)
+            # As in Kafka, no variable names a script's cluster.
+            flag = Layer(Rank.OPTION, "the command line", {ADDRESS: self.brokers or "localhost"})
+            return client_settings(resolve([flag]).settings[ADDRESS], role, defaults, options)
 
 
 def target(

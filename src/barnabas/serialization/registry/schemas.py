@@ -73,7 +73,10 @@ class RegistryError(Exception):
         super().__init__(message)
         self.status = status
         self.code = code
-        self._refuses_login = status == 401
+
+    @property
+    def _refuses_login(self) -> bool:
+        return self.status == 401
 
 
 class SchemaNotFound(RegistryError):
