@@ -16,6 +16,7 @@ from unittest import mock
 import pytest
 
 from barnabas.sync import Admin, Producer
+from tests.connect.workers import RestApi
 from tests.gateway.running import Gateway, stored
 from tests.launch.dev.running import Dev
 from tests.project import tutorial
@@ -247,13 +248,17 @@ programs:
 """,
     )
     dev.write("sell.py", SELL)
-    dev.start()
+    dev.start(f"--connect-port={(port := free_port())}")
     send(dev.address, b"a")
     dev.shows(rf"^own +\| {dev.address}$")
     for text in ("`users` is left out", "`acls` is left out", "one replica", "broker 3", "tiered"):
         assert text in dev.output
     sales = dev.folder / "sales.txt"
     eventually(lambda: "42" in sales.read_text(), lambda: dev.output, ignoring=OSError)
+    (api := RestApi()).url = f"http://localhost:{port}"
+    for name in ("avro", "new"):
+        status, error = api.ask("PUT", f"/connectors/{name}/config", {"topics": "in"})
+        assert (status, "managed by barnabas.yaml" in error["message"]) == (409, True)
 
 
 def test_the_console_finds_a_streams_program_that_runs_itself(dev):

@@ -9,7 +9,6 @@ import ast
 import glob
 import hashlib
 import re
-import time
 import warnings
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
@@ -18,6 +17,8 @@ from importlib.util import cache_from_source
 from os.path import isdir, isfile
 from pathlib import Path
 from typing import Final, TypeAlias
+
+from barnabas.host.clock import wall_ms
 
 Stamp: TypeAlias = tuple[int, bytes]
 """A file's time of change and a hash of its content. It differs after each save."""
@@ -32,7 +33,7 @@ def stamps(paths: Iterable[Path]) -> dict[Path, Stamp]:
     for path in paths:
         with suppress(OSError):
             status = path.stat()
-            is_recent = time.time() - max(status.st_mtime, status.st_ctime) < _COARSE_S
+            is_recent = wall_ms() / 1000 - max(status.st_mtime, status.st_ctime) < _COARSE_S
             digest = _digest.__wrapped__ if is_recent else _digest
             found[path] = status.st_mtime_ns, digest(path, status.st_mtime_ns, status.st_ctime_ns)
     return found
