@@ -133,10 +133,6 @@ class Spec:
         )
         return self.sections.union(implied)
 
-    def is_event_store(self, topic: str) -> bool:
-        """Whether the file makes this topic an event store."""
-        return _STORE_PARTITIONS in self.configs.get(ConfigResource(ResourceType.TOPIC, topic), {})
-
     def fit_one_node(self) -> None:
         """Leave out what only a production cluster can give, and note it in `warnings`."""
         sizes = [each.replication_factor for each in self.topics.values()]
