@@ -292,3 +292,9 @@ def test_a_commands_error_names_the_source_of_its_address(name_file, monkeypatch
     ]:
         assert run(["topics", "list", *words])
         assert f"(address from {origin})" in capsys.readouterr().err
+
+
+def test_a_program_is_not_moved_by_the_commands_variable(monkeypatch, caplog):
+    monkeypatch.setenv("BARNABAS_BOOTSTRAP", "production:9092")
+    assert completed({}) == {"bootstrap.servers": "localhost:9092"}
+    assert "BARNABAS_BOOTSTRAP is only for commands" in caplog.text
