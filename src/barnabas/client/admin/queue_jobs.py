@@ -96,7 +96,7 @@ async def queue_jobs(cluster: Cluster, group: str) -> dict[str, QueueJobs]:
         lag = None if None in lags else sum(filter(None, lags))
         oldest = _seconds([ages.get(n, -1) for n in names] + [each.oldest_ms for each in known])
         why = "is not Barnabas 0.8 or newer" if counts.keys() >= set(names) else "does not respond"
-        text = f"The states of the jobs in {topic} are unknown, because a partition's leader {why}."
+        text = f"Job states are unknown in the topic {topic}, because a partition's leader {why}."
         found[topic] = QueueJobs(None, None, None, lag, oldest, None, lag == 0, [text])
     return found
 
