@@ -147,3 +147,21 @@ def test_a_mirror_works_with_its_own_rights_also_on_copies_of_internal_topics(tm
         with Consumer(admin) as consumer:
             consumer.assign({(f"east.{topic}", 0): 0})
             assert eventually(lambda: consumer.get_many(1, timeout_ms=100))[0].value == b"v"
+
+
+@pytest.mark.slow
+def test_without_acls_a_sinks_pattern_leaves_out_the_passwords(tmp_path):
+    sink = {"connector.class": "FileStreamSink", "file": str(out := tmp_path / "out")}
+    sink |= {"topics.regex": "x-config|_webhooks|orders", "value.converter": "StringConverter"}
+    with (
+        Broker() as broker,
+        LocalWorker(broker.bootstrap_servers, distributed("x")) as worker,
+        Producer(bootstrap_servers=broker.bootstrap_servers) as producer,
+    ):
+        for topic in ("_webhooks", "orders"):
+            producer.send(topic, topic.encode()).result()
+        worker.create("c", sink | {"key.converter": "StringConverter"})
+        eventually(lambda: "orders" in out.read_text(), ignoring=OSError)
+        producer.send("orders", b"last").result()
+        eventually(lambda: "last" in out.read_text())
+        assert sorted(out.read_text().split()) == ["last", "orders"]

@@ -66,6 +66,7 @@ from barnabas.telemetry import get_logger
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.lineage import LINEAGE_TOPIC, Position, Verdict
 from barnabas.wire.partitions import TopicPartition
+from barnabas.wire.secret_topics import is_webhooks
 
 POLL_MS: Final = 100
 TICK_MS: Final = 1000
@@ -413,11 +414,13 @@ class SinkTask:
         self._member.joined()
         if self._file is not None:
             self._file.hold(self._member.member_id)
-        # Restoring a backup creates the internal topic `LINEAGE_TOPIC`, which `topics.regex` may
-        # match. Don't deliver it to the sink.
+        # `topics.regex` may match topics with passwords, or the one that a restore creates. A sink
+        # gets those only by name.
         if not self._spec.config["topics"]:
-            self._pause(True, [name for name in partitions if name[0] == LINEAGE_TOPIC])
-            partitions = [name for name in partitions if name[0] != LINEAGE_TOPIC]
+            internal = LINEAGE_TOPIC, self._spec.worker["config.storage.topic"]
+            left_out = {name for name in partitions if name[0] in internal or is_webhooks(name[0])}
+            self._pause(True, left_out)
+            partitions = [name for name in partitions if name not in left_out]
         counters.awaited -= {topic for topic, _ in partitions}
         self._context.assignment.update(partitions)
         if paused:
