@@ -94,6 +94,7 @@ def test_actions_use_the_text_on_the_screen(page, tmp_path):
     page.shows("3 rows")
 
 
+@pytest.mark.release
 def test_no_typed_line_is_dropped(page, served, broker, worker):
     broker.create_topic("tickets", 1)
     page.open("topics/tickets")
@@ -129,6 +130,7 @@ def test_no_typed_line_is_dropped(page, served, broker, worker):
     assert (stored["big"], stored["a"]) == (str(BIG + 1), '{"n":1}')
 
 
+@pytest.mark.release
 def test_a_pasted_id_is_found_and_stores_are_marked(page, broker):
     page.open("topics/orders")
     page.first("[name=search]").send_keys("o-17 \n")
@@ -150,6 +152,7 @@ def test_a_pasted_id_is_found_and_stores_are_marked(page, broker):
     page.picture("stores")
 
 
+@pytest.mark.release
 def test_a_count_from_offsets_is_an_upper_bound(page, broker):
     broker.create_topic("paid", 1)
     with Producer(bootstrap_servers=broker.bootstrap_servers, transactional_id="t") as producer:
@@ -171,6 +174,7 @@ def test_a_count_from_offsets_is_an_upper_bound(page, broker):
     page.shows("Emptied paid.")
 
 
+@pytest.mark.release
 def test_a_dead_letter_shows_its_reason_first_and_keeps_its_value_open(page, broker):
     message = "the card of customer 4711 was declined by its bank, which gave no further reason"
     reason = {
@@ -218,6 +222,7 @@ def test_a_connector_in_trouble_is_not_shown_as_running(page, worker):
         worker.ask("DELETE", f"/connectors/{name}")
 
 
+@pytest.mark.release
 def test_creating_and_configuring_take_the_same_units(page, served):
     def configs():
         found = served("topic_configs", name="kept")
@@ -243,6 +248,7 @@ def test_creating_and_configuring_take_the_same_units(page, served):
     assert configs() == {"retention.ms": "1209600000", "retention.bytes": "1000000000"}
 
 
+@pytest.mark.release
 def test_numbers_keep_their_digits(page):
     rows = f"(1, 120380.00), (2, {BIG}.02), (3, {BIG}.01)"
     query = f"select n, amount::decimal(20, 2) from (values {rows}) t(n, amount)"
@@ -289,6 +295,7 @@ def test_a_queue_shows_its_jobs_and_retries_one_for_its_group_alone(page, broker
     page.picture("queue")
 
 
+@pytest.mark.release
 def test_only_a_queue_gets_a_stores_dead_letter_back(page, broker):
     EventStore("ledger", bootstrap_servers=broker.bootstrap_servers).close()
     broker.create_topic("ledger.dlq", 1)
@@ -299,6 +306,7 @@ def test_only_a_queue_gets_a_stores_dead_letter_back(page, broker):
     assert page.all("main .write") == []
 
 
+@pytest.mark.release
 def test_a_change_to_a_connector_of_a_file_is_refused(page, worker, monkeypatch):
     config = {"connector.class": "Collector", "topics": "ordres"}
     worker.create("owned", config)

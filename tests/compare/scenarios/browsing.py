@@ -79,6 +79,7 @@ def records(seen, chance):
             ),
         ]
         asker.node.create("mixed", partitions=3)
+        asker.node.create("empty")
         sent = []
         for n in range(160):
             key, headers = chance.choice([b"k1", b"k2", None]), [("h", b"x")] * (n % 3)
@@ -104,6 +105,11 @@ def records(seen, chance):
             record_row(seen, f"opened/{n}", whole)
         for where in FILTERS:
             asker.browse(f"conditions/filter/{where}", "mixed", where=where)
+        for value in ("86400000", "-1", "7 days"):
+            with seen.attempt(label := f"retention/{value}", AssertionError):
+                call("configure_topic", name="empty", configs={"retention.ms": value})
+                configs = call("topic_configs", name="empty")
+                seen.result(label, [e["value"] for e in configs if e["name"] == "retention.ms"])
         for search in ("BOI=", "k1", "h=x", "ff"):
             asker.browse(f"search/{search}", "mixed", search=search)
         for name, (request, passes) in KNOWN.items():

@@ -6,11 +6,9 @@ import { content, counted, number, preview, records, time } from "../format.js";
 import { table } from "../table.js";
 import { button, captioned, card, dialog, empty, heading, link, offlineNote, toast } from "../widgets.js";
 
-/** The ways back, each with its button's label and title, its `own_group`, and a letter's destination. */
-const WAYS = [
-  ["Retry", "Only the group in which the job failed gets it again", true, (letter) => letter.retry_to],
-  ["Re-drive", "Every group that reads the topic gets the record again", false, (letter) => letter.to !== letter.retry_to && letter.to],
-];
+/** The ways back, each with its button's label, its `own_group`, and a letter's destination. */
+const WAYS = [["Retry", true, (letter) => letter.retry_to], ["Re-drive", false, (letter) => letter.to !== letter.retry_to && letter.to]];
+const WAYS_HELP = "Retry gives a job only to the group it failed in. Re-drive writes it to its topic, for every group.";
 
 export function deadLettersPage({ name }) {
   if (!name) return listPage();
@@ -30,10 +28,10 @@ export function deadLettersPage({ name }) {
   };
   /** The buttons for some letters. `chosen` is null for all, also those that are not listed. */
   const actions = (letters, chosen) =>
-    WAYS.map(([label, title, own_group, destination]) => {
+    WAYS.map(([label, own_group, destination]) => {
       const topics = letters.map(destination).filter(Boolean);
       const isOffered = topics.length > 0 && !topics.some((each) => refused.includes(each));
-      return isOffered && [" ", Object.assign(button(chosen ? label : `${label} all`, chosen ? "small.write" : "primary.write", () => redrive(chosen, own_group)), { title })];
+      return isOffered && [" ", button(chosen ? label : `${label} all`, chosen ? "small.write" : "primary.write", () => redrive(chosen, own_group))];
     });
   const columns = [
     ["Error", ({ reason }) => [h("div", { title: why(reason) }, why(reason)), reason.message && h(".help", { title: reason.exception }, reason.exception?.split(".").at(-1))], "reason"],
@@ -45,7 +43,7 @@ export function deadLettersPage({ name }) {
     const { letters, more, offline, warnings, ...rights } = await api("dead_letters", { name });
     refused = rights.refused;
     render(all, actions(letters, null));
-    return [offlineNote(offline, "Dead letters there are not shown."), warnings.map((text) => h(".warning", text)), card(null, table(columns, letters, { none: "No dead letters are waiting.", onclick: show }), more && empty(`The oldest ${letters.length} are shown.`))];
+    return [offlineNote(offline, "Dead letters there are not shown."), warnings.map((text) => h(".warning", text)), letters.some((each) => each.retry_to) && h(".muted", WAYS_HELP), card(null, table(columns, letters, { none: "No dead letters are waiting.", onclick: show }), more && empty(`The oldest ${letters.length} are shown.`))];
   }, 0);
   return [heading(name, button("Refresh", "", body.reload), all), body];
 }

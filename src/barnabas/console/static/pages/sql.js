@@ -31,7 +31,8 @@ export function sqlPage({ query }) {
   function remember() {
     const settings = { from: from.value.trim(), until: until.value.trim(), refresh: +refresh.value, unparsed: unparsed.checked, zone: timeZone.value, key_format: formats[0].value, value_format: formats[1].value };
     const fields = panels.flatMap(({ q, view, title }) => Object.entries({ q, view, title }));
-    history.replaceState(null, "", `#/sql?${new URLSearchParams([...fields, ...Object.entries(settings).filter(([, value]) => value && value !== "auto" && value !== "UTC")])}`);
+    // A field also reports its change when the browser leaves this page.
+    if (location.hash.startsWith("#/sql")) history.replaceState(null, "", `#/sql?${new URLSearchParams([...fields, ...Object.entries(settings).filter(([, value]) => value && value !== "auto" && value !== "UTC")])}`);
     return settings;
   }
 
