@@ -50,11 +50,21 @@ BUGS = (
     Bug(
         "apply on another machine replaces passwords",
         "Running programs are locked out.",
-        "operations/apply/deployment.py",
+        "operations/apply/login_plan.py",
         "elif exists and program and not is_renewed:",
         "elif False:",
         (
             "tests/operations/apply/test_deployment.py::test_another_machine_replaces_no_password_unless_it_is_told_to",
+        ),
+    ),
+    Bug(
+        "a claim counts although another came first",
+        "Two applications that apply at once both own a topic.",
+        "operations/apply/owner_topic.py",
+        "if change.revision == revision:",
+        "if True:",
+        (
+            "tests/operations/apply/test_claims.py::test_generated_histories_of_several_files_follow_the_model",
         ),
     ),
     Bug(

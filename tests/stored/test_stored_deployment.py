@@ -21,7 +21,7 @@ def push(web, secret):
 
 
 @pytest.mark.slow
-def test_every_part_keeps_its_login_and_apply_changes_only_the_address(tmp_path):
+def test_every_part_keeps_its_login_and_apply_changes_no_right(tmp_path):
     unpack("deployment-270050b5", tmp_path)
     paths = [tmp_path / f"shop/barnabas-logins/{name}.properties" for name in ("api", "report")]
     with cluster(tmp_path) as (admin, worker):
@@ -39,6 +39,6 @@ def test_every_part_keeps_its_login_and_apply_changes_only_the_address(tmp_path)
         with Admin(admin) as each:
             eventually(lambda: each.list_consumer_group_offsets(["connect-out"])["connect-out"])
 
-        changes = re.findall(r"(?m)^[+~-] \w+", apply(tmp_path, admin, worker))
-        assert set(changes) <= {"~ file"}
+        changes = re.findall(r"(?m)^[+~-] (?!file).*", apply(tmp_path, admin, worker))
+        assert changes == [f"+ topic pushes: max.message.bytes {26 << 20}"]
         assert [load_properties(each) for each in paths] == [api, report]

@@ -207,6 +207,22 @@ def one_node(seen, chance):
             seen.result(f"files/{action}/exit code", node.stop())
 
 
+def applications(seen, _chance):
+    """One application reads another's topic, and a file without a name has a topic of its own."""
+    files = {
+        "shop": "{name: shop, topics: {orders: }, queues: {mail: }, programs: {api: {writes: orders}}}",
+        "blog": "{name: blog, topics: {posts: }, programs: {feed: {reads: orders, group: feed}}}",
+        "ops": "topics: {orders: , logs: {partitions: 2}}",
+    }
+    with Node() as node:
+        for turn, name in enumerate([*files, *files]):
+            Path(f"{name}.yaml").write_text(files[name])
+            done = command(node.address, f"apply {name}.yaml")
+            lines = done.stdout.decode().splitlines()
+            seen.result(f"{turn} {name}", [done.returncode, *(e for e in lines if e[:4] != "The ")])
+        record_command(seen, "export", node.address, "export --only topics")
+
+
 ARCHIVES = ["node-86d7f97", "journal-c7c208be", "queues-f1f78856", "producers-73137bb9"]
 REVIEW = [
     "topics list -o json",

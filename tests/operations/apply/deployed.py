@@ -8,10 +8,22 @@ from barnabas import load_properties
 from barnabas.server.config.listener_security import STANDARD_AUTHORIZER
 from barnabas.testing import Broker
 from tests.connect.workers import LocalWorker, distributed
+from tests.interop.security.secured import MODULES, PASSWORD, plain_jaas
 from tests.server.security.secured import client, node
-from tests.support.served import FAST
+from tests.support.served import FAST, kafka_alone
 
 UNCHANGED = (0, "Nothing to change.\n")
+SECURED = {
+    "listener.security.protocol.map": "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
+    "inter.broker.listener.name": "PLAINTEXT",
+    "sasl.mechanism.inter.broker.protocol": "PLAIN",
+    "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-512",
+    "listener.name.plaintext.plain.sasl.jaas.config": plain_jaas(),
+    "listener.name.plaintext.scram-sha-512.sasl.jaas.config": f"{MODULES}scram.ScramLoginModule required;",
+    "connection.failed.authentication.delay.ms": "0",
+    "authorizer.class.name": STANDARD_AUTHORIZER,
+    "super.users": "User:admin;User:ANONYMOUS",
+}
 
 
 @contextmanager
@@ -21,6 +33,23 @@ def secured():
     acls = {"authorizer.class.name": STANDARD_AUTHORIZER, "super.users": "User:admin;User:peer"}
     with Broker(node("SASL_SSL") | FAST | small | acls) as broker:
         yield client(broker)
+
+
+@contextmanager
+def with_scram(server, folder):
+    """Yields the administrator's settings for "barnabas" or "kafka", with SCRAM and ACLs."""
+    broker = Broker(SECURED) if server == "barnabas" else kafka_alone(folder / "kafka")
+    if server == "kafka":
+        broker.settings |= SECURED
+    with broker:
+        yield {
+            "bootstrap.servers": broker.bootstrap_servers,
+            "security.protocol": "SASL_PLAINTEXT",
+            "sasl.mechanism": "PLAIN",
+            "sasl.username": "admin",
+            "sasl.password": PASSWORD,
+            "default.api.timeout.ms": 120_000,
+        }
 
 
 def worker_on(admin):

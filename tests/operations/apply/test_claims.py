@@ -188,6 +188,7 @@ def acls(text):
     [
         ("shop.api write t", "topic t", True),
         ("shop.api read t", "topic t", True),
+        ("shop.api read jobs", "topic dlq.jobs", True),
         ("shop.api read missing", "topic missing", False),
         ("shop.api read *", "topic t", False),
         ("shop.api write t, shop.api create t", "topic t", False),
@@ -209,7 +210,10 @@ def acls(text):
 )
 def test_acls_stand_in_for_an_application_that_has_recorded_nothing(has, thing, is_refused):
     wishes = Wishes("blog", frozenset({Thing(*thing.split())}), is_whole=True)
-    assert bool(Ownership(wishes, Record(), acls(has), {"t": "01"}).problems) == is_refused
+    assert (
+        bool(Ownership(wishes, Record(), acls(has), {"t": "01", "dlq.jobs": "02"}).problems)
+        == is_refused
+    )
     recorded = Record(1, frozenset({Claim("shop", Thing("application", "shop"), "lists")}))
     assert not Ownership(wishes, recorded, acls(has), {"t": "01"}).problems
 

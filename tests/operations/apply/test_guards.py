@@ -198,6 +198,18 @@ def started(tmp_path, text, *options, port=0):
     assert "hunter" not in running.log.read_text()
 
 
+@pytest.mark.release
+@pytest.mark.processes
+def test_a_node_records_owners_and_ends_no_claim(tmp_path, apply):
+    shop, port = "{name: shop, topics: {t: }, programs: {p: {group: g}}}", free_port()
+    settings = {"bootstrap.servers": f"127.0.0.1:{port}"}
+    with started(tmp_path, shop, port=port):
+        assert "t belongs to shop" in apply(settings, "{name: blog, topics: {t: }}").err
+        assert apply(settings, shop).code == 0
+    with started(tmp_path, "{name: shop, topics: {u: }}", port=port):
+        assert "g belongs to shop" in apply(settings, "{name: blog, groups: {g: }}").err
+
+
 @pytest.mark.slow
 @pytest.mark.processes
 def test_a_node_applies_a_file_before_it_is_ready(tmp_path, monkeypatch):

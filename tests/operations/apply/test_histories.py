@@ -12,22 +12,8 @@ import yaml
 
 from barnabas import AuthenticationFailed, sync
 from barnabas.admin import ConfigResource, ResourceType
-from barnabas.server.config.listener_security import STANDARD_AUTHORIZER
-from barnabas.testing import Broker
-from tests.interop.security.secured import MODULES, PASSWORD, plain_jaas
-from tests.support.served import kafka_alone
+from tests.operations.apply.deployed import with_scram
 
-SECURED = {
-    "listener.security.protocol.map": "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
-    "inter.broker.listener.name": "PLAINTEXT",
-    "sasl.mechanism.inter.broker.protocol": "PLAIN",
-    "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-512",
-    "listener.name.plaintext.plain.sasl.jaas.config": plain_jaas(),
-    "listener.name.plaintext.scram-sha-512.sasl.jaas.config": f"{MODULES}scram.ScramLoginModule required;",
-    "connection.failed.authentication.delay.ms": "0",
-    "authorizer.class.name": STANDARD_AUTHORIZER,
-    "super.users": "User:admin;User:ANONYMOUS",
-}
 NAMES = ["no", "010", "1e3", "null", "x-a"]
 ODD_NAMES = [*NAMES, "<<", "é #1", "<default>"]
 LONGS = [("0600000", "600000"), (" 700000", "700000"), (800000, "800000")]
@@ -150,39 +136,27 @@ def comparable(facts):
 )
 def test_each_file_changes_exactly_what_it_states(server, steps, apply, barnabas, tmp_path):
     rng, model = random.Random(steps), {}
-    broker = Broker(SECURED) if server == "barnabas" else kafka_alone(tmp_path / "kafka")
-    if server == "kafka":
-        broker.settings |= SECURED
-    with broker:
-        settings = {
-            "bootstrap.servers": broker.bootstrap_servers,
-            "security.protocol": "SASL_PLAINTEXT",
-            "sasl.mechanism": "PLAIN",
-            "sasl.username": "admin",
-            "sasl.password": PASSWORD,
-            "default.api.timeout.ms": 120_000,
-        }
-        with sync.Admin(settings) as admin:
+    with with_scram(server, tmp_path) as settings, sync.Admin(settings) as admin:
 
-            def check(file, expected, *options):
-                result = apply(settings, file, *options)
-                assert result.code == 0, (file, result)
-                assert comparable(observed(admin, settings)) == expected, (file, result)
-                return result.out
+        def check(file, expected, *options):
+            result = apply(settings, file, *options)
+            assert result.code == 0, (file, result)
+            assert comparable(observed(admin, settings)) == expected, (file, result)
+            return result.out
 
-            for _ in range(steps):
-                (file, facts), prune = generated(rng, model), rng.random() < 0.3
-                options = ("--prune", "--yes") if prune else ("--yes",) * may_lose_records(facts)
-                announced = check(file, model, *options, "--dry-run")
-                kept = {k: v for k, v in model.items() if not (prune and k[0] in file)}
-                model = comparable(kept | facts)
-                assert check(file, model, *options) == announced.replace("Would make", "Made")
-                assert apply(settings, file, *options)[:2] == (0, "Nothing to change.\n")
-                exported = barnabas(settings, "export").out
-                assert check(exported, model, "--prune") == "Nothing to change.\n"
-            empty = {name: {} for name in (*CONFIGS, "users")} | {"acls": [], "quotas": []}
-            check(empty, {}, "--prune", "--yes")
-            copy = yaml.safe_load(exported)
-            for name, user in copy.get("users", {}).items():
-                user["password"] = {"env": model["users", name]}
-            check(copy, model)
+        for _ in range(steps):
+            (file, facts), prune = generated(rng, model), rng.random() < 0.3
+            options = ("--prune", "--yes") if prune else ("--yes",) * may_lose_records(facts)
+            announced = check(file, model, *options, "--dry-run")
+            kept = {k: v for k, v in model.items() if not (prune and k[0] in file)}
+            model = comparable(kept | facts)
+            assert check(file, model, *options) == announced.replace("Would make", "Made")
+            assert apply(settings, file, *options)[:2] == (0, "Nothing to change.\n")
+            exported = barnabas(settings, "export").out
+            assert check(exported, model, "--prune") == "Nothing to change.\n"
+        empty = {name: {} for name in (*CONFIGS, "users")} | {"acls": [], "quotas": []}
+        check(empty, {}, "--prune", "--yes")
+        copy = yaml.safe_load(exported)
+        for name, user in copy.get("users", {}).items():
+            user["password"] = {"env": model["users", name]}
+        check(copy, model)

@@ -12,9 +12,9 @@ from barnabas.operations.exits import Failure
 from barnabas.sync import Admin, Producer
 from barnabas.testing import Broker
 from barnabas.wire.lineage import OWNERS_TOPIC
-from tests.operations.apply.deployed import UNCHANGED, Checkout, secured
+from tests.operations.apply.deployed import UNCHANGED, Checkout, secured, with_scram
 from tests.server.security.secured import connect
-from tests.support.served import FAST
+from tests.support.served import EITHER, FAST
 
 SHOP = """
 name: shop
@@ -45,6 +45,12 @@ def admin():
 def plain():
     with Broker(FAST) as broker:
         yield {"bootstrap.servers": broker.bootstrap_servers}
+
+
+@pytest.fixture(params=EITHER)
+def either(request, tmp_path):
+    with with_scram(request.param, tmp_path) as settings:
+        yield request.param, settings
 
 
 def checkouts(tmp_path, barnabas, settings):
@@ -122,8 +128,6 @@ def test_no_other_file_touches_an_applications_logins(tmp_path, barnabas, admin,
         barnabas(admin, "export").out,
         "topics: {}\nevent_stores: {}\nusers: {}\nacls: []",
     )
-    if not is_recorded:  # No ACL shows these, because no program works on the queue.
-        empty = empty.replace("topics: {}", "topics: {dlq.emails: }")
     for text in (
         "users: {shop.api: {password: {env: HOOK}}}",
         "topics: {payments: }",
@@ -132,18 +136,21 @@ def test_no_other_file_touches_an_applications_logins(tmp_path, barnabas, admin,
     ):
         refused = blog.apply(f"name: blog\n{text}")
         assert (refused.code > 0, "to shop" in refused.err) == (True, True)
-    assert blog.apply(f"name: blog\n{empty}".replace("dlq.emails: ", ""), *PRUNE)[:2] == UNCHANGED
+    assert blog.apply(f"name: blog\n{empty}", *PRUNE)[:2] == UNCHANGED
     assert ops.apply(empty, *PRUNE)[:2] == UNCHANGED
     assert shop.apply(SHOP)[:2] == UNCHANGED
     assert barnabas(admin, "export").out == before
 
 
 @pytest.mark.slow
-def test_old_rights_and_passwords_work_until_they_are_retired(tmp_path, barnabas, admin):
-    shop, *_ = checkouts(tmp_path, barnabas, admin)
+def test_old_rights_and_passwords_work_until_they_are_retired(tmp_path, barnabas, either):
+    shop, blog, _ = checkouts(tmp_path, barnabas, admin := either[1])
     file = "{name: shop, topics: {T: }, programs: {api: {writes: T}}}"
     old, new = file.replace("T", "old"), file.replace("T", "new")
     shop.deploy(old)
+    assert "old belongs to shop" in blog.apply(old.replace("shop", "blog")).err
+    store = blog.apply("{name: blog, event_stores: {s: }}")
+    assert ("Apache Kafka has no event stores" in store.err) == (either[0] == "kafka")
     assert barnabas(admin, "quotas", "set", "--user=shop.api", "producer_byte_rate=99999").code == 0
     logins = [shop.settings("api")]
     for _ in range(2):
@@ -212,9 +219,32 @@ def test_a_webhooks_topic_is_made_and_takes_the_largest_events(tmp_path, barnaba
     assert sizes == {"a": 26, "b": 0, "c": 26}
 
 
+@pytest.mark.release
+def test_a_backup_has_the_owners(tmp_path, barnabas, plain):
+    shop, blog, _ = checkouts(tmp_path, barnabas, plain)
+    shop.deploy("{name: shop, topics: {a: }}")
+    assert barnabas(plain, "backup", "create", store := str(tmp_path / "store")).code == 0
+    assert barnabas({}, "backup", "restore", store, f"--data={tmp_path / 'data'}").code == 0
+    with Broker(FAST, directory=tmp_path / "data") as broker:
+        blog = Checkout(blog.folder, barnabas, {"bootstrap.servers": broker.bootstrap_servers})
+        assert "a belongs to shop" in blog.apply("{name: blog, topics: {a: }}").err
+
+
 def test_a_plan_says_that_a_renamed_topic_gets_another_table():
     old = {"name": "s", "connector.class": "SqlSink", "topics": "a"}
     assert "writes b to a table of its own" in new_tables(old, old | {"topics": "a, b"})[0]
     for kept in ({"table.name.format": "a"}, {"topics.to.tables.mapping": "b:a"}):
         assert not new_tables(old, old | {"topics": "b"} | kept)
     assert not new_tables({}, old)
+
+
+@pytest.mark.slow
+def test_a_login_that_cannot_read_the_owners_changes_nothing(tmp_path, barnabas, admin):
+    shop, _, ops = checkouts(tmp_path, barnabas, admin)
+    shop.deploy("{name: shop, topics: {t: }}")
+    rights = "{user: kim, operations: [alter, describe-configs], topic: '*'}"
+    ops.deploy(f"{{users: {{kim: {{password: {{env: HOOK}}}}}}, acls: {rights}}}")
+    login = {"sasl.mechanism": "SCRAM-SHA-512", "sasl.username": "kim", "sasl.password": "hunter1"}
+    kim = Checkout(ops.folder, barnabas, admin | login)
+    assert kim.apply("topics: {t: }")[:2] == UNCHANGED
+    assert f"you need Read on {OWNERS_TOPIC}" in kim.apply("topics: {t: {partitions: 2}}").err

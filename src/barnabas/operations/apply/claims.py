@@ -24,7 +24,6 @@ from shlex import quote
 from typing import Final, Literal, NamedTuple, TypeAlias
 
 from barnabas.client.admin.acls import AclBinding
-from barnabas.operations.apply.rights import covers
 from barnabas.operations.ownership import is_of_streams
 from barnabas.security.acls import PatternType, Permission
 from barnabas.security.operations import Operation
@@ -100,6 +99,11 @@ def resource_of(acl: AclBinding) -> Thing:
     return Thing(kind, acl.name + "*" * (acl.pattern_type is PatternType.PREFIXED))
 
 
+def covers(pattern: str, other: str) -> bool:
+    """Whether `pattern` matches every name that `other` does."""
+    return other.startswith(pattern[:-1]) if pattern.endswith("*") else other == pattern
+
+
 def overlap(one: Thing, other: Thing) -> bool:
     """Whether some name matches both."""
     wider = (a.is_prefix and covers(a.name, b.name) for a, b in ((one, other), (other, one)))
@@ -110,10 +114,9 @@ def refusal(thing: Thing, claim: Claim) -> str:
     """Say that `thing` is another application's, and what the user can do."""
     text = f"The {thing} belongs to {claim.application}"
     text += f", which has {claim.thing.name}" * (claim.thing != thing)
-    other = ", or name it only in `reads` or `writes`" * (
-        thing.kind == TOPIC and not thing.is_prefix
-    )
-    return f"{text}. Rename yours{other}. `--take {quote(claim.thing.name)}` makes it yours."
+    is_usable = thing.kind == TOPIC and not thing.is_prefix
+    text += ". Rename yours" + ", or name it only in `reads` or `writes`" * is_usable
+    return f"{text}. `--take {quote(claim.thing.name)}` makes it yours."
 
 
 class Ownership:
@@ -132,16 +135,11 @@ class Ownership:
         """What the run deletes."""
         name = wishes.application
         self._others: dict[Thing, set[Claim]] = defaultdict(set)
-        shown = {
-            each
-            for each in _shown_by(acls, wishes)
-            if each.role != "reads" or each.thing.name in ids
-        }
+        shown = {c for c in _shown_by(acls, wishes) if c.role != "reads" or c.thing.name in ids}
         recorded = {each.application for each in record.claims if each.thing.kind == APPLICATION}
         owned = {each.thing for each in record.claims if each.role != "uses"}
-        self._shown = {
-            each for each in shown if each.application not in recorded and each.thing not in owned
-        }
+        self._shown = {c for c in shown if c.application not in recorded and c.thing not in owned}
+        """The claims that only ACLs show."""
         self._own_shown = [each for each in shown if each.application == name]
         for each in (*record.claims, *self._shown):
             if each.application != name and not self._has_lapsed(each):
@@ -169,13 +167,16 @@ class Ownership:
                 yield each
         if name is None:
             return
-        for thing in lists:
-            yield Claim(name, thing, "lists", self._id_of(thing))
+        yield from (Claim(name, thing, "lists", self._id_of(thing)) for thing in lists)
+        found = sorted(each.name for each in lists - before.keys() if self._id_of(each))
+        if found and not self.problems:
+            self.notes.append(f"{name} becomes the owner of: {', '.join(found)}.")
         for thing in sorted(uses):
             yield Claim(name, thing, "uses")
             for each in self._owners(thing) if thing.name != "*" else ():
-                if each not in self._shown:
-                    self.notes.append(f"The {each.thing} belongs to {each.application}.")
+                if each.role != "reads":
+                    verb = "may belong" if each in self._shown else "belongs"
+                    self.notes.append(f"The {each.thing} {verb} to {each.application}.")
         # What 0.7 made for an earlier version of the file is this application's too.
         earlier = {c.thing: c for c in self._shown if (c.application, c.role) == (name, "lists")}
         earlier = {t: c for t, c in earlier.items() if t.kind != LOGIN and not self._owners(t)}
@@ -321,7 +322,9 @@ def _shown_by(acls: Iterable[AclBinding], wishes: Wishes) -> Iterator[Claim]:
             if thing.kind in (GROUP, ID) and operations & {Operation.READ, Operation.WRITE}:
                 yield Claim(name, thing, "lists")
             elif thing.kind == TOPIC:
-                yield Claim(name, thing, _role_on_topic(thing, operations))
+                yield Claim(name, thing, role := _role_on_topic(thing, operations))
+                if role != "uses":  # If it is a queue, the node writes its dead letters.
+                    yield Claim(name, Thing(TOPIC, f"dlq.{thing.name}"), "reads")
 
 
 def _role_on_topic(topic: Thing, operations: Collection[Operation]) -> Role:

@@ -19,13 +19,13 @@ from barnabas.client.errors import is_denial
 from barnabas.connect.connectors import BUILT_IN
 from barnabas.connect.runtime.calls import in_thread
 from barnabas.operations.apply.application import Application
-from barnabas.operations.apply.claims import Claim, Thing, Wishes, refusal
+from barnabas.operations.apply.claims import Claim, Thing, Wishes, covers, refusal
 from barnabas.operations.apply.execution import AFTER_A_FAILURE, Applier, explained
 from barnabas.operations.apply.login_files import LoginFiles
 from barnabas.operations.apply.login_plan import Choices, LoginPlan
 from barnabas.operations.apply.logins import client_file, login_in, mechanism_for, with_login
 from barnabas.operations.apply.plan import Plan
-from barnabas.operations.apply.rights import covers, login_of, used_topics
+from barnabas.operations.apply.rights import login_of, used_topics
 from barnabas.operations.apply.webhook_topic import check_topic, stored_webhooks, write_webhooks
 from barnabas.operations.apply.webhooks import Webhook
 from barnabas.operations.apply.wishes import of_application

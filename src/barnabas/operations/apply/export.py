@@ -13,14 +13,14 @@ from barnabas.client.admin.api import Admin
 from barnabas.client.admin.configs import ConfigEntry, ConfigResource, ConfigSource, ResourceType
 from barnabas.client.admin.errors import item_text
 from barnabas.client.cluster import Cluster
+from barnabas.operations.apply.plan import is_unlisted
 from barnabas.operations.apply.spec import ACL_RESOURCES, CONFIG_SECTIONS, Entity, store_configs
 from barnabas.operations.apply.state import State, read_state
-from barnabas.operations.ownership import INTERNAL_TOPIC, is_throttle, read_owners
+from barnabas.operations.ownership import is_throttle, read_owners
 from barnabas.security.acls import PatternType, Permission
 from barnabas.security.operations import Operation
 from barnabas.security.scram import MIN_ITERATIONS
 from barnabas.wire.lineage import LINEAGE_TOPIC
-from barnabas.wire.share_tags import RETRY_PREFIX
 
 
 async def export(cluster: Cluster, sections: Collection[str], warn: Callable[[str], None]) -> str:
@@ -68,7 +68,7 @@ def _resources(state: State, kind: ResourceType, warn: Callable[[str], None]) ->
     for resource in sorted((each for each in state.configs if each.kind is kind), key=str):
         entry: dict[str, object] = {}
         if kind is ResourceType.TOPIC:
-            if INTERNAL_TOPIC.fullmatch(resource.name) or resource.name.startswith(RETRY_PREFIX):
+            if is_unlisted(resource.name):
                 continue
             topic = state.topics[resource.name]
             entry["partitions"] = topic.partitions

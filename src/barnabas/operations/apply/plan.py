@@ -48,6 +48,7 @@ from barnabas.security.operations import Operation
 from barnabas.security.operations import ResourceType as AclResourceType
 from barnabas.security.scram import MECHANISMS, MIN_ITERATIONS
 from barnabas.wire.lineage import LINEAGE_TOPIC, OWNERS_TOPIC
+from barnabas.wire.share_tags import RETRY_PREFIX
 
 HIDDEN: Final = "(hidden)"
 _NODE_USER: Final = re.compile("node|broker|controller|^(kafka|admin)$", re.IGNORECASE)
@@ -193,6 +194,11 @@ def _webhook_topics(plan: Plan, spec: Spec, state: State) -> None:
                 plan.configs.setdefault(resource, []).append(change)
 
 
+def is_unlisted(topic: str) -> bool:
+    """Whether brokers or tools make this topic, so that no file needs to list it."""
+    return bool(INTERNAL_TOPIC.fullmatch(topic)) or topic.startswith(RETRY_PREFIX)
+
+
 def _topics(plan: Plan, spec: Spec, state: State, prune: bool) -> None:
     made_by_queues = {t.name: t for each in state.queues.values() for t in each.new_topics}
     for name, wanted in spec.topics.items():
@@ -229,9 +235,8 @@ def _topics(plan: Plan, spec: Spec, state: State, prune: bool) -> None:
     listed = {each.name for each in plan.of_queues if each.kind is ResourceType.TOPIC}
     for name in sorted(state.topics.keys() - spec.topics.keys() - listed) if prune else ():
         is_store = state.store_partitions(name) is not None
-        if (
-            "event_stores" if is_store else "topics"
-        ) not in spec.sections or INTERNAL_TOPIC.fullmatch(name):
+        section = "event_stores" if is_store else "topics"
+        if section not in spec.sections or is_unlisted(name):
             continue
         is_used = any(fnmatchcase(name, each) for each in spec.used_topics)
         if reason := "the application uses it" if is_used else state.owners.of_topic(name):

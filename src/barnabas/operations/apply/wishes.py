@@ -14,9 +14,9 @@ from barnabas.operations.apply.claims import (
     Thing,
     Wishes,
     acl_text,
+    covers,
     login_thing,
 )
-from barnabas.operations.apply.rights import covers
 from barnabas.operations.apply.spec import Entity, Spec
 from barnabas.operations.apply.state import State
 
