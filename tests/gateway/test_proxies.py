@@ -86,6 +86,8 @@ def test_conditions_keys_and_prefixes_hold(broker, web, topic, tmp_path, name):
         assert [proxy.post(path, b"2", {"If-Match": etag}).status for _ in "12"] == [200, 412]
         assert proxy.get(path, {"If-None-Match": etag}).status == 200
         assert store.read(key).version == 2
+        with proxy.events(f"/api/topics/{topic}/events?from=1") as events:
+            assert events.take(1)[0]["value"] == 2
         for escape in (
             f"{keys}/x/../../../../webhooks/x",
             f"{keys}/x/%2e%2E/.%2e/../../webhooks/x",

@@ -23,4 +23,20 @@ BUGS = (
         "is_login or",
         (SIGNED,),
     ),
+    Bug(
+        "a webhook's signature is stored",
+        "Every reader of the topic can post an event again, as another.",
+        "gateway/webhooks.py",
+        "if not SIGNATURE_HEADER.search(e[0].decode())",
+        "",
+        (SIGNED,),
+    ),
+    Bug(
+        "a path with .. is served",
+        "A proxy that exposes only /webhooks/ opens every event store.",
+        "web/paths.py",
+        '".." in decoded and',
+        "False and",
+        ("tests/web/test_paths.py::test_a_served_path_keeps_its_segments_and_its_prefix",),
+    ),
 )

@@ -118,7 +118,7 @@ def stores_and_webhooks(seen, _chance):
     """The ordinary requests of an event store's client, and of GitHub."""
     Path("secret").write_text("s")
     Path("barnabas.yaml").write_text(
-        "webhooks: {github: {secret: {file: secret}, key: {field: a}}}"
+        "webhooks: {github: {secret: {file: secret}, key: {field: a}, keep_headers: [c*, x-*]}}"
     )
     variables = {"BARNABAS_GATEWAY_WEBHOOKS": str(Path("barnabas.yaml").resolve())}
     with patch.dict(os.environ, variables), Node("gateway") as node:
