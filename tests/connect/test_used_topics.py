@@ -11,7 +11,7 @@ import pytest
 from barnabas.connect import Record, connectors, transforms
 from barnabas.connect.runtime.used_topics import used_topics
 from barnabas.connect.testing import SourceHarness, apply_transforms
-from barnabas.operations.apply.rights import covers
+from barnabas.operations.apply.claims import covers
 from tests.interop.connect import capturing
 from tests.interop.connect.databases import Postgres
 from tests.interop.mysql import servers

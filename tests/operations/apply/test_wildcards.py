@@ -7,7 +7,8 @@ import yaml
 
 from barnabas.admin import NewTopic
 from barnabas.operations.apply.application import read_application
-from barnabas.operations.apply.rights import covers, least_rights
+from barnabas.operations.apply.claims import covers
+from barnabas.operations.apply.rights import least_rights
 from barnabas.operations.ownership import INTERNAL_NAMES
 from barnabas.security.acls import Acl
 from barnabas.security.operations import Operation, ResourceType

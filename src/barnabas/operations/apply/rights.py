@@ -21,6 +21,7 @@ from barnabas.backup.manifest import SCHEMAS
 from barnabas.client.admin.acls import AclBinding
 from barnabas.client.admin.queues import NewQueue
 from barnabas.operations.apply.application import Application, Connector, Needs
+from barnabas.operations.apply.claims import covers
 from barnabas.operations.apply.connector_needs import connector_needs, has_own_login
 from barnabas.operations.apply.spec import Spec
 from barnabas.operations.apply.webhooks import Webhook
@@ -276,11 +277,6 @@ def overlaps(
                         f"{acl.principal} may read and delete {name}, which is under its prefix "
                         f"{prefix}. Rename one of the two, or deny that in `acls`."
                     )
-
-
-def covers(pattern: str, other: str) -> bool:
-    """Whether `pattern` matches every name that `other` does."""
-    return other.startswith(pattern[:-1]) if pattern.endswith("*") else other == pattern
 
 
 def _pattern(acl: AclBinding) -> str:
