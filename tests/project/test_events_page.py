@@ -104,10 +104,7 @@ def test_a_sink_reads_a_store(address, tmp_path):
 
 
 def test_a_handler_that_reads_anew_stores_a_redelivered_command_once(kafka):
-    is_handled = re.search(r"skip its command if\s+`(.*?)`", PAGE)[1]
     with EventStore("redelivered", bootstrap_servers=kafka.bootstrap_servers) as store:
         for command_id in ("a", "a", "b", "a"):
-            history = store.read("ann")
-            if not eval(is_handled, {"history": history, "command_id": command_id}):
-                store.append("ann", [b"1"], expected=history.version, id=command_id)
+            store.append("ann", [b"1"], expected=store.read("ann").version, id=command_id)
         assert [each.id for each in store.read("ann")] == ["a", "b"]

@@ -7,7 +7,7 @@ import pytest
 from barnabas import Admin, ErrorCode, KafkaError
 from barnabas.admin import AdminError, AlterOp, ConfigChange, ConfigResource, ResourceType
 from barnabas.records.builder import build_batch
-from barnabas.server.events.conversion import HOLD_MS
+from barnabas.server.handlers.common.store_conversion import HOLD_MS
 from barnabas.wire.events import CONFIG, KEEP, Check, EventsRequest, EventsResponse
 from barnabas.wire.messages import alter_configs_request as legacy
 from barnabas.wire.messages.alter_configs_response import AlterConfigsResponse

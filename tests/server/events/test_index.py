@@ -9,7 +9,8 @@ import pytest
 
 from barnabas.client.node_status import Trouble
 from barnabas.records.builder import build_batch
-from barnabas.server.events import conversion, index, partition
+from barnabas.server.events import index, partition
+from barnabas.server.handlers.common import store_conversion
 from barnabas.server.handlers.common.status import status_of
 from barnabas.server.monitoring.metrics.events import events
 from barnabas.testing.sim.disk_faults import DiskFault
@@ -254,7 +255,7 @@ def test_memory_and_the_number_of_files_do_not_grow_with_the_keys():
         await filled(s, 1_000, keys=10**9)
         own = indexed(s)
         assert len(own.index._memory) < 2 * index.RUN_RECORDS
-        assert len(own._shared.blocks) <= index.CACHED_BLOCKS
+        assert len(own.shared.blocks) <= index.CACHED_BLOCKS
         assert not own.term.recent
         assert len(run_files(s.node.host.disk)) <= 3
 
@@ -433,7 +434,7 @@ def test_only_committed_transactions_of_a_copy_are_events():
 
 def test_a_store_that_has_lost_its_start_serves_no_versions(monkeypatch):
     """Release 0.7 made a store of any topic."""
-    monkeypatch.setattr(conversion, "check_partition", lambda *_: None)
+    monkeypatch.setattr(store_conversion, "check_partition", lambda *_: None)
 
     async def scenario(s):
         await create(s, KEEP)

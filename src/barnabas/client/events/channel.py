@@ -147,7 +147,7 @@ class PartitionChannel:
             self._send_on(connection, calls)
 
     def _send_on(self, connection: Connection, calls: list[Call]) -> None:
-        version, sent = connection.version(wire.EventsRequest), []
+        version, sent = connection.version(wire.EventsRequest), list[Call]()
         request = wire.EventsRequest(self._topic_id, self.name[1])
         for call in calls:
             if call.needs_ids and not version:

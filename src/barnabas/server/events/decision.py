@@ -217,8 +217,8 @@ def read_claims(
             if key and text and text.isdigit() and len(text) < 19 and keys.has(key):
                 offset, record = base + batch.deltas[index], batch.record(index)
                 start = position + at + HEADER_SIZE + batch.starts[index]
-                where = () if header.codec else (start, len(record), crc32c(record))
-                place = Place(int(text), offset, *where, timestamp=batch.timestamp(index))
+                where = (0, 0, 0) if header.codec else (start, len(record), crc32c(record))
+                place = Place(int(text), offset, *where, batch.timestamp(index))
                 by_key.setdefault(key, []).append(place)
                 ids[offset] = marks.get(ID_HEADER)
     if end == stamp.end:

@@ -39,6 +39,8 @@ FEWEST_RUN_RECORDS: Final = 256
 MERGE_RATIO: Final = 6
 #: The inner blocks that a broker keeps decoded, about 7 KB each with UUIDs as keys.
 CACHED_BLOCKS: Final = 512
+#: The bytes of records that a broker keeps, since a key is usually read again for its next command.
+CACHED_BYTES: Final = 8 << 20
 #: Appended to a key and a version, it is above the rest of any entry.
 _ABOVE: Final = b"\xff" * PLACE.size
 
@@ -52,7 +54,16 @@ class Indexing:
         self.executor = node.executor.dedicated()
         #: Decoded inner blocks, the least recently used first.
         self.blocks: dict[tuple[Run, bytes], list[bytes]] = {}
-        self.indexes = 0
+        #: Records by topic id and place, which has their CRC, and the memory that they take.
+        self.records: dict[tuple[bytes, Place], bytes] = {}
+        self._record_bytes = self.indexes = 0
+
+    def keep(self, topic_id: bytes, place: Place, record: bytes) -> None:
+        """Put a record into `records`. That is emptied when it is full, so a hit costs no upkeep."""
+        if self._record_bytes >= CACHED_BYTES:
+            self.records, self._record_bytes = {}, 0
+        self.records[topic_id, place] = record
+        self._record_bytes += len(record) + 400
 
 
 class KeyIndex:

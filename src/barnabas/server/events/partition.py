@@ -85,7 +85,7 @@ class EventPartition:
 
     def __init__(self, shared: Indexing, replication: Replication, hosted: HostedPartition) -> None:
         self.node, self.hosted = shared.node, hosted
-        self._shared, self._replication = shared, replication
+        self.shared, self._replication = shared, replication
         self.keys = KeyRange(hosted.index, hosted.config.events_partitions)
         self.phase = Phase.LOADING
         self.index: KeyIndex | None = None
@@ -187,14 +187,14 @@ class EventPartition:
         own, damage = self.hosted.log, self._damage
         if damage is not None and damage.path.startswith(f"{own.path}/"):
             log.warning("the key index is built again, because of %s", damage)
-            await self._shared.executor.run(partial(own.pool.disk.unlink, damage.path))
+            await self.shared.executor.run(partial(own.pool.disk.unlink, damage.path))
         self._damage, folder = None, own.path
-        runs = await self._shared.executor.run(partial(find_runs, own.pool.disk, folder))
+        runs = await self.shared.executor.run(partial(find_runs, own.pool.disk, folder))
         # Each run must be confirmed, since an earlier one may be from another log.
         for at, run in enumerate(runs):
             if not await self._log_has(run.stamp):
                 del runs[at:]
-        index = KeyIndex(self._shared, own, folder, runs, self._damaged)
+        index = KeyIndex(self.shared, own, folder, runs, self._damaged)
         self._enter(Phase.FOLLOWING, index)
         await index.remove_other_files()
         index.begin_merge()  # Each stop leaves a small run.

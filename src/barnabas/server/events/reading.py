@@ -53,10 +53,15 @@ class RecordReader:
         return self._file
 
     def cached(self, place: Place) -> bytes | None:
-        """The record at `place`, if the page cache has it intact."""
-        file = self._segment(place.offset) if place.size else None
-        record = file and file.pread_nowait(place.size, place.position)
-        return record if record and crc32c(record) == place.crc else None
+        """The record at `place`, if the broker's memory or the page cache has it intact."""
+        shared, topic_id = self._partition.shared, self._partition.hosted.topic_id
+        record = shared.records.get((topic_id, place))
+        if record is None and place.size and (file := self._segment(place.offset)):
+            record = file.pread_nowait(place.size, place.position)
+            if not record or crc32c(record) != place.crc:
+                return None
+            shared.keep(topic_id, place, record)
+        return record
 
     async def read(self, place: Place) -> tuple[bytes, int]:
         """The record at `place`, and its timestamp. Raises `LogDamaged`, `KafkaError` or `OSError`."""
@@ -76,7 +81,7 @@ class RecordReader:
 
     def has_unpacked(self, offset: int) -> bool:
         """Whether `offset` is in the last batch that was unpacked."""
-        header = self._batch and self._batch.header
+        header = None if self._batch is None else self._batch.header
         return header is not None and header.base_offset <= offset < header.next_offset
 
     async def _bytes_at(self, place: Place) -> bytes:

@@ -1,7 +1,7 @@
 """`Serving`: decides the operations of one request on a store's leader, by `partition.py`'s rules.
 
 A request belongs to one term. Other requests run between its operations, and it fails if the term
-ends. It remembers the highest offset that any of its results rests on, and waits for that.
+ends. It remembers the highest offset that an append's result rests on, and waits for that.
 """
 
 import asyncio
@@ -101,16 +101,15 @@ class Serving:
         if first <= last and not self.is_full:
             try:
                 # If the log has lost all of these events, `_fetch` must still notice.
-                await self._fetch(
-                    await self._places(read.key, first, last) or [NO_EVENT], first, result
-                )
+                places = await self._places(read.key, first, last) or [NO_EVENT]
+                await self._fetch(places, first, result)
             except LogDamaged as error:
                 result = self._damage(ReadResult, error)
         result.version = head.version
         return result
 
     async def _fetch(self, places: list[Place], first: int, result: ReadResult) -> None:
-        reader, records, each = self._reader, [], self._partition.node.slices.each
+        reader, records, each = self._reader, list[bytes](), self._partition.node.slices.each
         async for at in each(range(0, len(places), _AT_ONCE), at_once=1):
             reader.forget()
             for wanted, place in enumerate(places[at : at + _AT_ONCE], first + at):

@@ -9,16 +9,14 @@ from typing import TYPE_CHECKING, Final
 
 from barnabas.records.builder import build_batch
 from barnabas.security.operations import Operation
-from barnabas.server.config.topics import store_partitions
 from barnabas.server.datapath.handlers.delayed_produce import DelayedProduce
 from barnabas.server.datapath.handlers.produce_request import Produced, ProducedTopic
 from barnabas.server.datapath.replicas.appending import ACKS_ALL
 from barnabas.server.datapath.replicas.produced_batch import ProducedBatch
-from barnabas.server.events import conversion
 from barnabas.server.events.decision import records_of
 from barnabas.server.events.serving import Serving, pack_for_version_0
+from barnabas.server.handlers.common import store_conversion as conversion
 from barnabas.server.handlers.produce import wait_for_capacity
-from barnabas.server.metadata.image.configs import TOPIC
 from barnabas.server.replicas.batch_checks import check_off_loop, check_on_loop
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.events import (
@@ -98,9 +96,7 @@ async def _find(broker: Broker, request: Request, message: EventsRequest) -> Hos
         for operation in needed or [Operation.DESCRIBE]:
             if not broker.allowed.topic(request, operation, topic.name):
                 raise KafkaError(ErrorCode.TOPIC_AUTHORIZATION_FAILED)
-    if message.new_partitions > 0 and not store_partitions(
-        broker.image.configs.of(TOPIC, topic.name)
-    ):
+    if message.new_partitions > 0 and not conversion.is_store(broker, topic):
         try:
             await conversion.adopt(broker, request, topic, message)
         except KafkaError as error:

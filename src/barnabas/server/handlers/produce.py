@@ -156,7 +156,7 @@ async def _append_slowly(
 
 
 def _as_store(hosted: HostedPartition) -> Appended | None:
-    """The refusal for a store, or for a topic that may become one (`events/conversion.py`)."""
+    """The refusal for a store, or for a topic that may become one (`store_conversion.py`)."""
     if (count := hosted.config.events_partitions) < 0:
         return Appended(ErrorCode.LEADER_NOT_AVAILABLE)
     return Appended(ErrorCode.INVALID_RECORD, message=IS_STORE % hosted.topic) if count else None

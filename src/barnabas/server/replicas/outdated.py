@@ -33,8 +33,11 @@ MISSED_DELETES: Final = (
 
 
 def note_in_sync(logs: LogManager, partitions: Iterable[HostedPartition]) -> None:
-    """Store the present time for those of `partitions` that are compacted and in their ISRs."""
-    now_ms, changed = logs.clock.wall_ms(), False
+    """Store the present time for those of `partitions` that are compacted and in their ISRs.
+
+    A stored time may be 1 % of `delete.retention.ms` old, so that an idle broker rarely writes.
+    """
+    now_ms, keys, is_due = logs.clock.wall_ms(), list[tuple[str, int]](), False
     for hosted in partitions:
         own, replica = hosted.log, hosted.replica
         if (
@@ -44,8 +47,12 @@ def note_in_sync(logs: LogManager, partitions: Iterable[HostedPartition]) -> Non
             and not (hosted.gone or own.integrity.unconfirmed)
             and not logs.replicas.is_incomplete(key := (hosted.topic, hosted.index))
         ):
-            logs.homes[key].in_sync_ms[key], changed = now_ms, True
-    if changed:
+            keys.append(key)
+            age_ms = now_ms - logs.homes[key].in_sync_ms.get(key, 0)
+            is_due |= not 0 <= age_ms < own.config.delete_retention_ms // 100
+    if is_due:
+        for key in keys:
+            logs.homes[key].in_sync_ms[key] = now_ms
         logs.checkpoints.write(names.IN_SYNC)
 
 

@@ -6,8 +6,8 @@ from copy import copy
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
 from barnabas.security.operations import Operation
-from barnabas.server.config.topics import store_partitions
 from barnabas.server.controller.forwarding import forward
+from barnabas.server.handlers.common.store_conversion import check_declaration
 from barnabas.server.metadata.controller.configs import check_request
 from barnabas.server.metadata.controller.decision import Decision
 from barnabas.server.metadata.controller.placement import CORDONED_LOG_DIRS
@@ -24,7 +24,6 @@ from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.incremental_alter_configs_request import (
     AlterConfigsResource as IncrementalResource,
 )
-from barnabas.wire.private_tags import STORE_CHECKED, find_tag
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
@@ -60,7 +59,6 @@ class Resource(Protocol):
     resource_type: int
     resource_name: str
     configs: list[Any]
-    unknown_tags: bytes
 
 
 R = TypeVar("R", bound=Resource)
@@ -94,7 +92,7 @@ async def for_controller(
                 )
             _check(broker, request, each, incremental=change_levels is not None)
             if each.resource_type == TOPIC and request.origin is None:
-                await _check_new_store(broker, each)
+                await check_declaration(broker, each)
             if each.resource_type == BROKER_LOGGER and change_levels is not None:
                 change_levels(each)
                 answer = make(ErrorCode.NONE, None, each.resource_type, each.resource_name)
@@ -140,21 +138,6 @@ def _check(broker: Broker, request: Request, resource: Resource, *, incremental:
         raise KafkaError(error.code, error.message)  # `error` would refer to its own frame
     if kind == BROKER_LOGGER:
         check_node_id(broker, name)
-
-
-async def _check_new_store(broker: Broker, resource: Resource) -> None:
-    """Raise `KafkaError` if the change makes an event store of a topic that has lost its start."""
-    name, image = resource.resource_name, broker.image
-    if (
-        store_partitions({c.name: c.value for c in resource.configs if c.value is not None})
-        and not store_partitions(image.configs.of(TOPIC, name))
-        and name in image.topics.by_name
-        and find_tag(resource.unknown_tags, STORE_CHECKED) is None
-    ):
-        from barnabas.server.events.conversion import check_leaders
-        from barnabas.wire.events import Check
-
-        await check_leaders(broker, image.topics.by_name[name], Check.WHOLE)
 
 
 def _only_cordons_fenced_broker(broker: Broker, resource: Resource) -> bool:

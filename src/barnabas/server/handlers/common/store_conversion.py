@@ -30,7 +30,7 @@ from barnabas.wire.messages.create_partitions_request import (
     CreatePartitionsRequest,
     CreatePartitionsTopic,
 )
-from barnabas.wire.private_tags import STORE_CHECKED, encode_tag
+from barnabas.wire.private_tags import STORE_CHECKED, encode_tag, find_tag
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
@@ -47,7 +47,7 @@ ADVICE: Final = "Delete it, or list it under event_stores in barnabas.yaml and r
 
 
 def check_partition(broker: Broker, hosted: HostedPartition, check: int) -> None:
-    """Answer another broker's `check_leaders`. Raises `KafkaError`."""
+    """Answer another broker's `_check_leaders`. Raises `KafkaError`."""
     if error := hosted.error():
         raise KafkaError(error)
     if hosted.config.events_partitions > 0:
@@ -70,7 +70,7 @@ def check_partition(broker: Broker, hosted: HostedPartition, check: int) -> None
         broker.clock.call_later(HOLD_MS, release)
 
 
-async def check_leaders(broker: Broker, topic: Topic, check: Check) -> None:
+async def _check_leaders(broker: Broker, topic: Topic, check: Check) -> None:
     """Raise `KafkaError` unless each of the topic's partitions passes `check`."""
     for index, partition in topic.partitions.items():
         if partition.leader == broker.node_id:
@@ -94,6 +94,20 @@ async def check_leaders(broker: Broker, topic: Topic, check: Check) -> None:
                 raise _refusal(f"Broker {partition.leader} is too old to convert it.") from None
 
 
+async def check_declaration(broker: Broker, resource: Any) -> None:
+    """Raise `KafkaError` if a change of configs makes a store of a topic that has lost its start."""
+    topic = broker.image.topics.by_name.get(resource.resource_name)
+    wanted = {each.name: each.value for each in resource.configs if each.value is not None}
+    is_checked = find_tag(resource.unknown_tags, STORE_CHECKED) is not None
+    if topic and store_partitions(wanted) and not (is_checked or is_store(broker, topic)):
+        await _check_leaders(broker, topic, Check.WHOLE)
+
+
+def is_store(broker: Broker, topic: Topic) -> bool:
+    """Whether the broker's metadata has the topic as a store."""
+    return store_partitions(broker.image.configs.of(TOPIC, topic.name)) > 0
+
+
 async def adopt(broker: Broker, request: Request, topic: Topic, message: EventsRequest) -> None:
     """Make a store of an empty topic, for a user who could have created it. Raises `KafkaError`."""
     name, count, allowed = topic.name, message.new_partitions, broker.allowed
@@ -107,18 +121,16 @@ async def adopt(broker: Broker, request: Request, topic: Topic, message: EventsR
         raise _refusal(f"It sets {config}={own[config]}, which would delete events.")
     if min(len(each.replicas) for each in topic.partitions.values()) < message.new_replicas:
         raise _refusal(f"It has fewer than {message.new_replicas} replicas.")
-    await check_leaders(broker, topic, Check.EMPTY)
+    await _check_leaders(broker, topic, Check.EMPTY)
     await _configure(broker, name, min(count, len(topic.partitions)), validate_only=True)
-    await check_leaders(broker, topic, Check.HOLD)
+    await _check_leaders(broker, topic, Check.HOLD)
     if count > len(topic.partitions):
         broker.mutations(request, strict_from=0).take(count - len(topic.partitions))
         grow = CreatePartitionsRequest([CreatePartitionsTopic(name, count, None)], STEP_MS)
         _check_result((await _ask_controller(broker, grow, create_partitions)).results[0])
         raise KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, "The new partitions must be checked too.")
     await _configure(broker, name, count, validate_only=False)
-    await broker.context.published.until(
-        lambda: store_partitions(broker.image.configs.of(TOPIC, name)) > 0, STEP_MS
-    )
+    await broker.context.published.until(partial(is_store, broker, topic), STEP_MS)
 
 
 async def _configure(broker: Broker, name: str, count: int, *, validate_only: bool) -> None:
