@@ -10,6 +10,7 @@ from barnabas.client.share import processor as share_processor
 from barnabas.security.errors import is_refused_login
 from barnabas.serialization import RegistryError
 from barnabas.testing import Broker
+from barnabas.wire.errors import ErrorCode
 from tests.client.share.jobs import Queue
 from tests.server.security.secured import client, node
 
@@ -101,10 +102,20 @@ def test_lasting_refusals_end_process_with_the_record_still_to_do(broker, monkey
         assert next(iter(worker)).delivery_count == 1
 
 
-def test_refusals_far_apart_are_no_series():
+def test_only_refusals_of_one_record_are_a_series():
     refusals = failures.Refusals()
-    times = 0, 29_000, 1_000_000, 1_120_000
-    assert [refusals.is_lasting(each) for each in times] == [False, False, False, True]
+    met = (0, 0), (0, 29_000), (1, 60_000), (0, 1_000_000), (2, 1_100_000), (0, 1_120_000)
+    lasting = [refusals.is_lasting(("t", 0, offset), now_ms) for offset, now_ms in met]
+    assert lasting == [False, False, False, False, False, True]
+
+
+def test_one_refusing_bootstrap_address_is_not_blamed_for_later_failures():
+    with Broker(node("SASL_SSL")) as secured, Broker() as plain:
+        plain.create_topic("t")
+        plain.faults.fail("Produce", ErrorCode.NOT_ENOUGH_REPLICAS)
+        both = f"{client(secured)['bootstrap.servers']},{plain.bootstrap_servers}"
+        with sync.Producer(bootstrap_servers=both, retries=0, enable_idempotence=False) as producer:
+            assert producer.send("t", b"x").exception().__cause__.code.name == "NOT_ENOUGH_REPLICAS"
 
 
 def test_each_failure_of_a_refused_producer_has_the_cause():

@@ -121,8 +121,9 @@ class Cluster:
 
     @property
     def refusal(self) -> AuthenticationFailed | None:
-        """Like `login_error`, but from the first refusal on."""
-        return self._dialer.refusal
+        """Like `login_error`, but from the first refusal on, and only while it keeps recurring."""
+        error, until_ms = self._dialer.refusal
+        return error if self.ports.clock.monotonic_ms() < until_ms else None
 
     @property
     def connections_opened(self) -> int:

@@ -31,8 +31,8 @@ class Dialer:
         self._config = config
         self._file = followed(config.security.source)
         """Held while the client is open; see `ClientFile`."""
-        self.refusal: AuthenticationFailed | None = None
-        """The last refused login, as long as any address refuses logins."""
+        self.refusal: tuple[AuthenticationFailed | None, int] = None, 0
+        """The last refused login unless another has worked since, and until when it counts."""
         self.opened = 0
         self._connections: list[Connection] = []
         self._closed = False
@@ -114,13 +114,14 @@ class Dialer:
                 self._login_over((host, port))
             raise
         self._login_over((host, port))
-        self._last[host, port] = connection
+        self._last[host, port], self.refusal = connection, (None, 0)
         self.opened += 1
         self._refused.pop((host, port), None)
         return connection
 
     def _login_refused(self, address: tuple[str, int], error: AuthenticationFailed) -> None:
-        self.refusal, now_ms = copy(error), self._ports.clock.monotonic_ms()
+        self.refusal = copy(error), self.rests_until(address) + LOGIN_GRACE_MS
+        now_ms = self._ports.clock.monotonic_ms()
         if now_ms - self._login_refused_ms.setdefault(address, now_ms) < LOGIN_GRACE_MS:
             return
         if not self._login_errors:
@@ -131,8 +132,6 @@ class Dialer:
     def _login_over(self, address: tuple[str, int]) -> None:
         self._login_refused_ms.pop(address, None)
         self._login_errors.pop(address, None)
-        if not self._login_refused_ms:
-            self.refusal = None
 
     async def _check_login(self, connection: Connection) -> None:
         """Check whether the listener requires a login that the client is not configured for.

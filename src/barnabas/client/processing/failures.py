@@ -13,9 +13,8 @@ from barnabas.wire.backoff import backoff_ms
 OUTAGE_PAUSE_MS = 1_000
 """The pause after a failure that is not the record's fault."""
 LOGIN_PATIENCE_MS = 30_000
-"""How long `process` repeats records whose handlers meet a refused login, before it ends."""
-_REFUSALS_APART_MS = 300_000
-"""A longer pause ends a series of refusals. A producer reports one only every two minutes."""
+"""How long `process` repeats a record whose handler meets a refused login, before it ends."""
+_REMEMBERED_MS = 300_000  # A producer reports a refused login only after two minutes.
 
 
 class Reject(Exception):
@@ -100,14 +99,15 @@ def as_failure(raised: BaseException) -> Exception:
 class Refusals:
     """Times the refused logins of handlers. A restart may bring the new password that a wait can't."""
 
-    _first_ms = _last_ms = -math.inf
+    def __init__(self) -> None:
+        self._first_ms: dict[tuple[str, int, int], int] = {}
 
-    def is_lasting(self, now_ms: int) -> bool:
-        """Note a refusal, and return whether its series began `LOGIN_PATIENCE_MS` ago."""
-        if now_ms - self._last_ms > _REFUSALS_APART_MS:
-            self._first_ms = now_ms
-        self._last_ms = now_ms
-        return now_ms - self._first_ms >= LOGIN_PATIENCE_MS
+    def is_lasting(self, record: tuple[str, int, int], now_ms: int) -> bool:
+        """Note a refusal, and return whether the same record met one `LOGIN_PATIENCE_MS` ago."""
+        first_ms = self._first_ms
+        while first_ms and first_ms[oldest := next(iter(first_ms))] < now_ms - _REMEMBERED_MS:
+            del first_ms[oldest]
+        return now_ms - first_ms.setdefault(record, now_ms) >= LOGIN_PATIENCE_MS
 
 
 @dataclass(frozen=True, slots=True)

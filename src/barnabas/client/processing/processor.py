@@ -348,7 +348,7 @@ class Processor(Stoppable[None]):
             self._scheduler.again(work, 0)
             return
         is_refused, error = is_refused_login(error), as_failure(error)
-        if is_refused and self._refusals.is_lasting(self._clock.monotonic_ms()):
+        if is_refused and self._refusals.is_lasting(work.event[:3], self._clock.monotonic_ms()):
             self._fail(error)
         is_outage = isinstance(error, NotStarted) or (
             isinstance(error, DeserializationError) and error.retriable

@@ -432,10 +432,9 @@ class ShareProcessor(Stoppable[Processed]):
             is_outage = error.retriable
         if is_refused:
             _log.warning("%s-%d at offset %d cannot run yet", *job.event[:3], exc_info=error)
+            is_lasting = self._refusals.is_lasting(job.event[:3], self._clock.monotonic_ms())
             # On Apache Kafka a stop would use an attempt, so the worker waits there.
-            if self._engine.hands_back_for_free and self._refusals.is_lasting(
-                self._clock.monotonic_ms()
-            ):
+            if is_lasting and self._engine.hands_back_for_free:
                 self._fail(error)
             self._count(job, error, True, None)
         elif isinstance(error, Reject):
