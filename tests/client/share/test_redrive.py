@@ -1,16 +1,18 @@
 """A re-drive can reach one group alone, and does not repeat the letters that it has sent."""
 
 from contextlib import ExitStack
+from unittest.mock import AsyncMock
 
 import pytest
 
 from barnabas import Reject
 from barnabas.admin import AclBinding, AclResourceType, NewTopic, OffsetSpec, Operation
+from barnabas.server.share.offsets import ShareOffsets
 from barnabas.sync import Admin, EventStore, Producer, ShareConsumer
 from barnabas.testing import Broker
 from barnabas.wire import events
 from barnabas.wire.share_tags import retried_topic, retry_topic
-from tests.client.share.jobs import SECURED, take
+from tests.client.share.jobs import SECURED, Queue, take
 from tests.support.node import Shell
 from tests.support.served import FAST, Served
 from tests.support.topics import create_topics
@@ -38,6 +40,14 @@ def test_dead_letters_redriven_together_with_a_refused_one_are_marked_as_sent(
 
 def reject(_):
     raise Reject("the carrier is down")
+
+
+def test_a_worker_looks_for_retry_topics_without_asking_leaders_for_the_lag(monkeypatch):
+    monkeypatch.setattr(ShareOffsets, "lags", lags := AsyncMock(return_value={}))
+    with Broker() as broker, Queue(broker, 1).consumer() as worker:
+        for _ in range(2):
+            worker.process(lambda _: None, until_empty=True)
+    assert not any(call.args[1] for call in lags.call_args_list)
 
 
 def end_of(admin, topic):

@@ -18,9 +18,7 @@ from barnabas.telemetry import get_logger
 from barnabas.wire import uuids
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages import describe_share_group_offsets_request as describe
-from barnabas.wire.messages.describe_share_group_offsets_response import (
-    DescribeShareGroupOffsetsResponse,
-)
+from barnabas.wire.messages import describe_share_group_offsets_response as described
 from barnabas.wire.messages.share_group_heartbeat_request import ShareGroupHeartbeatRequest
 from barnabas.wire.messages.share_group_heartbeat_response import ShareGroupHeartbeatResponse
 from barnabas.wire.private_tags import encode_tag, find_tag
@@ -89,7 +87,9 @@ class Membership:
         group = describe.DescribeShareGroupOffsetsRequestGroup(self._coordinator.group_id, None)
         connection = self._coordinator.connection or await self._coordinator.find()
         request = describe.DescribeShareGroupOffsetsRequest([group])
-        response = await connection.request(request, DescribeShareGroupOffsetsResponse)
+        version = connection.version(type(request), 0)  # A lag would make heartbeats wait for it.
+        kind = described.DescribeShareGroupOffsetsResponse
+        response = await connection.request(request, kind, version=version)
         if code := (found := only(response.groups, "share group offsets")).error_code:
             raise broker_error(code, f"share group {group.group_id!r}")
         return {each.topic_name for each in found.topics}
