@@ -10,7 +10,7 @@ import pytest
 
 import barnabas
 from barnabas import KafkaError, RebalanceListener
-from barnabas.client.producer.settings import warn_once
+from barnabas.host.credentials.properties_file import warn_once
 from barnabas.serialization import Json
 from barnabas.sync import Consumer, Producer
 from barnabas.testing import Broker

@@ -82,10 +82,8 @@ def command(
     """
     if bootstrap or not (config or data or overrides):
         given_settings().option.update({BOOTSTRAP_SERVERS: bootstrap} if bootstrap else {})
-        if (target := given_settings().target()).layer.rank not in (
-            Rank.BOOTSTRAP_VARIABLE,
-            Rank.DEFAULT,
-        ):
+        target = given_settings().target()
+        if target.layer.rank not in (Rank.BOOTSTRAP_VARIABLE, Rank.DEFAULT):
             bootstrap = target.settings.get(BOOTSTRAP_SERVERS)
     if bootstrap is not None:
         from barnabas.operations.doctor.running import judge_cluster

@@ -15,8 +15,9 @@ from barnabas.client.handlers import check_listener
 from barnabas.client.health import Health
 from barnabas.client.open_consumers import OpenConsumer
 from barnabas.client.options import ConsumerOptions
-from barnabas.client.producer.settings import warn_once, without_none
+from barnabas.client.producer.settings import without_none
 from barnabas.host.credentials.environment import completed
+from barnabas.host.credentials.properties_file import warn_once
 from barnabas.metrics.names import COORDINATOR, FETCH
 from barnabas.metrics.prometheus import Metrics
 from barnabas.serialization.base import Deserializer

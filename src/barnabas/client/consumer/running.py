@@ -26,9 +26,9 @@ from barnabas.client.offsets import (
     checked_partition,
     checked_partitions,
 )
-from barnabas.client.producer.settings import warn_once
 from barnabas.host import HostPorts, open_ports
 from barnabas.host.background import LoopThread, RLock, held_by_caller, process_id
+from barnabas.host.credentials.properties_file import warn_once
 from barnabas.wire.addresses import Address
 from barnabas.wire.partitions import TopicPartition
 

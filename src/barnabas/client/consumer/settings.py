@@ -11,7 +11,8 @@ from barnabas.client.config import ClientConfig
 from barnabas.client.consumer.config import ConsumerConfig
 from barnabas.client.consumer.decoding import Decoder
 from barnabas.client.consumer.running import ConsumerSettings
-from barnabas.client.producer.settings import CLIENT, named, warn_once
+from barnabas.client.producer.settings import CLIENT, named
+from barnabas.host.credentials.properties_file import warn_once
 from barnabas.serialization.conversion import conversion
 from barnabas.wire.addresses import DEFAULT, parse_addresses
 

@@ -2,19 +2,18 @@
 
 from collections.abc import Callable, Iterable, Mapping
 from difflib import get_close_matches
-from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
 from barnabas.client import librdkafka_names, unsupported_configs
 from barnabas.client.config import ClientConfig, ProducerConfig
 from barnabas.client.producer.encoding import Encoder
 from barnabas.client.producer.partitioner import HASHES
+from barnabas.host.credentials.properties_file import warn_once
 from barnabas.records.compression import Codec
 from barnabas.security.settings import CLIENT_NAMES, client_security
 from barnabas.security.target import of_connections
 from barnabas.security.unused import unused_by_client
 from barnabas.serialization.conversion import conversion
-from barnabas.telemetry import get_logger
 from barnabas.wire.addresses import DEFAULT, parse_addresses
 
 _MAX_INT: Final = 0x7FFFFFFF
@@ -239,12 +238,6 @@ def named(
     if str(found.get(librdkafka_names.LEVEL, -1)) != "-1" and not has_levels:
         warn_once("compression.level has no effect unless compression.type is gzip, lz4 or zstd")
     return {**settings, "security.protocol": security}
-
-
-@lru_cache(64)
-def warn_once(sentence: str) -> None:
-    """Log a warning only once, because a program may create many clients with the same settings."""
-    get_logger("barnabas.client").warning("%s", sentence)
 
 
 def without_none(**keywords: object) -> dict[str, object]:

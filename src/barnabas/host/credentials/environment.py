@@ -9,11 +9,10 @@ keeps the file's last usable content while the file is missing, half written or 
 import os
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from functools import lru_cache
 from typing import Any, Final
 from weakref import WeakValueDictionary
 
-from barnabas.host.credentials.properties_file import MAX_BYTES, load_properties
+from barnabas.host.credentials.properties_file import MAX_BYTES, load_properties, warn_once
 from barnabas.host.files.file import read_start
 from barnabas.security.registry_settings import URL
 from barnabas.security.settings import ClientSecurity, client_security, tls_settings
@@ -27,7 +26,6 @@ from barnabas.security.target import (
     of_connections,
     resolve,
 )
-from barnabas.telemetry import get_logger
 from barnabas.wire.addresses import DEFAULT, parse_addresses
 
 CLIENT_CONFIG: Final = "BARNABAS_CLIENT_CONFIG"
@@ -48,7 +46,7 @@ def find_target(
         layers.append(Layer(Rank.BOOTSTRAP_VARIABLE, BOOTSTRAP_VARIABLE, {ADDRESS: address}))
     target = resolve(layers)
     if target.layer.rank is Rank.DEFAULT and address and address != DEFAULT:
-        _warn(f"{BOOTSTRAP_VARIABLE} is only for commands, so this program goes to {DEFAULT}.")
+        warn_once(f"{BOOTSTRAP_VARIABLE} is only for commands, so this program goes to {DEFAULT}.")
     return target
 
 
@@ -60,10 +58,9 @@ def completed(config: Mapping[str, Any] | None, options: Mapping[str, Any] | Non
     if not isinstance(config, Mapping | None):
         return config
     keywords = {n: v for key, v in (options or {}).items() for n in (key, key.replace("_", "."))}
-    found = find_target([Layer(Rank.OWN, ADDRESS, {**keywords, **(config or {})})]).settings
-    return {name: value for name, value in found.items() if name not in keywords} | {
-        **(config or {})
-    }
+    own = dict(config or {})
+    found = find_target([Layer(Rank.OWN, ADDRESS, keywords | own)]).settings
+    return {name: value for name, value in found.items() if name not in keywords} | own
 
 
 def _read(path: str, origin: str) -> Layer:
@@ -79,7 +76,7 @@ def _read(path: str, origin: str) -> Layer:
         return layer._replace(problem=f"{CLIENT_CONFIG}: {error}")
     kept = of_connections(found)
     if others := ", ".join(sorted(found.keys() - kept.keys())):
-        _warn(
+        warn_once(
             f"{CLIENT_CONFIG} gives only an address, a login and a registry, so this is ignored in "
             f"{path}: {others}. Set it in the program."
         )
@@ -105,7 +102,7 @@ class ClientFile:
                 settings = {**new.settings, ADDRESS: old.settings[ADDRESS]}
                 self.layer, self._seen = old._replace(settings=settings), data
         except (OSError, ValueError) as error:
-            _warn(f"{old.origin} has changed, but the program keeps its settings: {error}")
+            warn_once(f"{old.origin} has changed, but the program keeps its settings: {error}")
         return self.layer
 
 
@@ -162,8 +159,3 @@ def current_security(security: ClientSecurity) -> ClientSecurity:
         if (settings := renewed(security.source)) is not security.source:
             return client_security(settings)
     return security
-
-
-@lru_cache(16)
-def _warn(text: str) -> None:
-    get_logger("barnabas.client").warning("%s", text)

@@ -37,16 +37,16 @@ def parse_properties(path: str | os.PathLike[str], text: str) -> dict[str, str]:
     if strays:
         more = f", as are {len(strays) - 1} more" if strays[1:] else ""
         hint = "to continue a value, end its line with \\"
-        _warn(f"{path}: line {strays[0]} is not NAME=VALUE and is ignored{more}; {hint}")
+        warn_once(f"{path}: line {strays[0]} is not NAME=VALUE and is ignored{more}; {hint}")
     for name, value in found.items():
         if re.fullmatch(r"""(["'])[^"']*\1\s*""", value):  # properties files have no quoting
-            _warn(f"{path}: the quotes are part of the value of {name!r}; remove them")
+            warn_once(f"{path}: the quotes are part of the value of {name!r}; remove them")
     return found
 
 
 @lru_cache(64)
-def _warn(text: str) -> None:
-    """Log a warning once, although each client of a program reads the file."""
+def warn_once(text: str) -> None:
+    """Log a warning once, because a program may create many clients with the same settings."""
     get_logger("barnabas.client").warning("%s", text)
 
 
