@@ -1,7 +1,8 @@
-"""The differences from a release that we mean. Each names its row in the changelog's upgrade table.
+"""The differences from a release that we mean. Each has its reason.
 
-An outcome is what the row promises, which may be less than what the code does. A regression gets no
-decision, so the comparison of two releases goes on reporting it.
+A difference is also a step in the changelog only if a user must do something about it. An outcome is
+what we promise, which may be less than what the code does. A regression gets no decision, so the
+comparison of two releases goes on reporting it.
 """
 
 from tests.compare.outcomes import AtMost, Decision, Fails, FromOld, Is, NoLongerWarns, Right, Warns
@@ -28,9 +29,9 @@ def _by_window_and_key(results):
     return sorted(results, key=lambda result: result[0].split("@")[::-1])
 
 
-def _row(since, row, *outcomes):
-    """The decisions of one row. Each outcome comes with the names that it is for."""
-    return [Decision(since, row, names, outcome) for names, outcome in outcomes]
+def _row(since, reason, *outcomes):
+    """The decisions that share a reason. Each outcome comes with the names that it is for."""
+    return [Decision(since, reason, names, outcome) for names, outcome in outcomes]
 
 
 _CONFLICTS = (
@@ -84,7 +85,7 @@ def _ordered(changes):
 _SQL = [
     *_row(
         "0.6.0",
-        "SQL on a topic whose schema has changed",
+        "An old record keeps its values in SQL. Reading it as the newest schema changed them.",
         (_each("{}/*", *_KEPT), Right()),
         (_types(_CONFLICTS, "*"), Is(["string"])),
         # The oldest records have no conflict among themselves.
@@ -111,7 +112,7 @@ _SQL = [
     ),
     *_row(
         "0.6.0",
-        "SQL on a map whose values may have several types",
+        "A map of mixed values is typed key by key, because its numbers were ordered as text.",
         ((*_each("{}/*", *_OPEN), "json schema/text to object/F/newest*", "objects/*"), Right()),
         (_types(_OPEN[:3], "F*.n"), Is(["int64"])),
         (_types(_OPEN[3:], "F.n"), Is(["double"])),
@@ -122,31 +123,35 @@ _SQL = [
     ),
     *_row(
         "0.6.0",
-        "a query that orders numbers in text",
+        "A query warns wherever it orders numbers as text, because 9 then comes after 10.",
         (_ordered((*_CONFLICTS, "*avro/decimal to text")), Warns(_AS_TEXT)),
     ),
     *_row(
         "0.6.0",
-        "`Avro` with a schema that differs from the writer's",
+        "`Avro` returns the written value where the reader's type would change it.",
         (("avro/long to float/consumer *", "avro/text to uuid/consumer *"), Right()),
     ),
     *_row(
         "0.6.0",
-        "the `Protobuf` deserializer",
+        "`Protobuf` asks the registry once for each schema, to find fields that have moved.",
         (("readers/protobuf/*/requests",), AtMost(1)),
     ),
-    *_row("0.6.0", "the console's order, if timestamps are out of order", (("pages/*",), Right())),
     *_row(
         "0.6.0",
-        "the console's filter after a schema change",
+        "A record with an old timestamp no longer hides its partition from the first pages.",
+        (("pages/*",), Right()),
+    ),
+    *_row(
+        "0.6.0",
+        "The console's filter compares the written value, since the page shows that one.",
         (_each("protobuf/{}/F/filter *", "made repeated", "retyped under a new number"), Right()),
     ),
     *_row(
         "0.6.0",
-        "`_key` or `_headers` in the console's filter and columns",
+        "`_key` and `_headers` name a record's key and headers in the console, as in SQL.",
         (("own fields/*",), Right()),
     ),
-    *_row("0.6.0", "the console's search for a decimal or a time", (("search/12.5",), Right())),
+    *_row("0.6.0", "The search finds a value as the page shows it.", (("search/12.5",), Right())),
 ]
 
 _ROLLED_BACK = (
@@ -166,7 +171,7 @@ _POOL_IS_EMPTY = (
 _PROGRAMS = [
     *_row(
         "0.6.0",
-        "a connection or session in a context variable",
+        "A failed call's connection is forgotten, because a rollback could erase others' rows.",
         (("variable set by each call/*/a finished job has lost its row",), Is(False)),
         (("variable *",), NoLongerWarns(_ROLLED_BACK)),
         (("variable *",), Warns(_FORGOTTEN)),
@@ -178,28 +183,32 @@ _PROGRAMS = [
     ),
     *_row(
         "0.6.0",
-        "`create_queue` in several processes at once",
+        "Processes that start together can all create their queue.",
         (("create_queue/overtaken at *",), Right()),
     ),
     *_row(
         "0.6.0",
-        "a test that expects a client's start to fail",
+        "A new client tries the nodes that its process knows, so one address is enough.",
         (("killed, while a client has the same address",), Is([])),
     ),
     *_row(
         "0.6.0",
-        "a join of two tables of final windows",
+        "A join holds a window until both sides have passed it, so that it is emitted once.",
         (("final windows/*/driver/in order",), FromOld(_by_window_and_key)),
     ),
-    *_row("0.6.0", "programs under `barnabas dev`", (("from_file",), Is(["file"]))),
     *_row(
         "0.6.0",
-        "Streams under `barnabas dev`",
+        "Programs under `dev` get the variables of `.env`, as its connectors do.",
+        (("from_file",), Is(["file"])),
+    ),
+    *_row(
+        "0.6.0",
+        "Streams' state is kept with `dev`'s data, so that `--fresh` deletes both.",
         (("state",), _replaced(("barnabas-streams/", ".barnabas/streams-state/"))),
     ),
     *_row(
         "0.6.0",
-        "`?split=` or `?keep_headers=` in a request to the gateway's plain route",
+        "The gateway's plain route now has a parameter `split`.",
         (
             ("plain/a sender's own split",),
             Fails('400 {"error_code":400,"message":"The parameter split must be lines or array."}'),
@@ -237,13 +246,13 @@ _QUOTED_KEY = (
 _SINKS = [
     *_row(
         "0.6.0",
-        "the SQL sink on PostgreSQL, with triggers and without `db.timezone`",
+        "Triggers see UTC, as the defaults of all other tables do.",
         (("*updated_at trigger*/*ated_at",), Is("all UTC+0")),
         ((*_CLOCKS, "history trigger*"), Warns(_ZONE)),
     ),
     *_row(
         "0.6.0",
-        "the SQL sink with triggers, text keys or deferred foreign keys",
+        "Most tables share statements again, because one for each record was slow.",
         (("* trigger*",), NoLongerWarns(f"{_ALONE}it has triggers{_STAGING}")),
         (
             ("Django*",),
@@ -261,12 +270,12 @@ _SINKS = [
     ),
     *_row(
         "0.6.0",
-        'a sink without a key converter, whose keys are JSON strings such as `"ann"`',
+        "A key that was stored with its quotes made a second row, so the sink stops.",
         (("keys/JSON text/no converter",), Fails(_QUOTED_KEY)),
     ),
     *_row(
         "0.6.0",
-        "a sink that is paused or rebalanced near a bad record",
+        "A pause no longer skips the rows before a bad record, or repeats its dead letter.",
         (("pause before a bad record/all earlier rows are written",), Is(True)),
         (("pause before a skipped record/dead letters",), Is(1)),
     ),
@@ -296,13 +305,13 @@ _NOTES = (
 _OPERATIONS = [
     *_row(
         "0.6.0",
-        "a script that matches the messages of `apply`",
+        "The messages of `apply` say how to deploy, and give a limit's value.",
         *((("application/apply app.yaml*",), each) for each in _NOTES),
         (("application/apply attempts.yaml",), _replaced(("limit. ", "limit, which is 10. "))),
     ),
     *_row(
         "0.6.0",
-        "a folder of `cluster init`",
+        "`cluster init` also sets up the gateway, and tells commands where Connect is.",
         (
             ("files/connect.properties",),
             Is(["connect.url=https://b:8083", "connect.user=connect:connect"]),
@@ -311,7 +320,7 @@ _OPERATIONS = [
     ),
     *_row(
         "0.6.0",
-        "a decommissioned broker that returns with its disk",
+        "A decommissioned broker deletes the replicas that were moved to other brokers.",
         (("return after a decommission/partitions and disks",), Is([])),
     ),
 ]
@@ -321,10 +330,14 @@ _NOT_UTF_8 = (
     'the file as UTF-8. Content-Type may name its charset, and Content-Encoding its compression."}'
 )
 _FILES = [
-    *_row("0.7.0", "UTF-16 without a byte order mark", (("unstated utf-16-le",), Is([2, []]))),
     *_row(
         "0.7.0",
-        "a script that matches an error about an encoding",
+        "An encoding is no longer guessed, since a wrong guess changes the text.",
+        (("unstated utf-16-le",), Is([2, []])),
+    ),
+    *_row(
+        "0.7.0",
+        "The error says how to state an encoding, instead of guessing one.",
         (("plain/JSON Lines in Latin-1",), Fails(_NOT_UTF_8)),
     ),
 ]
@@ -332,16 +345,24 @@ _FILES = [
 _NODES = [
     *_row(
         "0.7.0",
-        "three nodes or more, without `default.replication.factor`",
+        "Three nodes keep three replicas by default, so that a lost disk loses nothing.",
         (("unset defaults/*",), Right()),
     ),
     *_row(
         "0.7.0",
-        "timestamps that are older than a topic's retention",
+        "Retention no longer deletes an import as soon as it arrives.",
         (("kept/an import",), Right()),
     ),
-    *_row("0.7.0", "retention to drop a queue's waiting jobs", (("kept/a waiting job",), Right())),
-    *_row("0.7.0", "the expiry of unused offsets", (("kept/a group's place",), Right())),
+    *_row(
+        "0.7.0",
+        "Retention no longer deletes a job that has not run.",
+        (("kept/a waiting job",), Right()),
+    ),
+    *_row(
+        "0.7.0",
+        "A resting group keeps its place for as long as the record exists.",
+        (("kept/a group's place",), Right()),
+    ),
 ]
 
 _OLD_EVENT = (
@@ -355,7 +376,7 @@ _STARTS_AT_THE_END = (
 _CLIENTS = [
     *_row(
         "0.7.0",
-        "a consumer group without `auto.offset.reset`",
+        "A new group starts at the beginning, so it has no skipped records to warn of.",
         (("consumer/with defaults",), NoLongerWarns(_STARTS_AT_THE_END)),
         # This scenario counts all that a program prints as warnings.
         (("consumer/with defaults",), NoLongerWarns("[]")),
@@ -363,7 +384,7 @@ _CLIENTS = [
     ),
     *_row(
         "0.7.0",
-        "a queue that gets jobs from transactions",
+        "A queue reads only committed records, so that aborted jobs don't run.",
         (
             ("apply/export/printed",),
             _replaced(
@@ -371,45 +392,49 @@ _CLIENTS = [
             ),
         ),
     ),
-    *_row("0.7.0", "a consumer group without `auto.offset.reset`", (("new group",), Right())),
     *_row(
         "0.7.0",
-        "a consumer or `barnabas consume` on topics with transactions",
+        "A new group starts at the beginning, so that it skips no record.",
+        (("new group",), Right()),
+    ),
+    *_row(
+        "0.7.0",
+        "Aborted records are not a consumer's input.",
         (("aborted",), Right()),
     ),
     *_row(
         "0.7.0",
-        "`ShareConsumer` in a group that `queues create` did not make",
+        "A new worker runs the jobs that were sent before its first start.",
         (("new worker",), Right()),
     ),
     *_row(
         "0.7.0",
-        "`send_offsets_to_transaction` after an abort",
+        "Committing past an aborted transaction's input lost that input.",
         (("going on after an abort",), Right()),
     ),
     *_row(
         "0.7.0",
-        "a bootstrap address that goes silent",
+        "A new client could reach the former cluster of a slow address, so it waits.",
         (("producer/writes to", "consumer/reads from", "admin/describes", "login/is *"), Right()),
     ),
     *_row(
         "0.7.0",
-        "a producer without idempotence, or with `retries=0`",
+        "Leaving a slow broker doubled records, or reported stored ones as failed.",
         (("no idempotence/*", "acks=1/*", "acks=1, no retries/*"), Right()),
     ),
     *_row(
         "0.7.0",
-        "a test of a join of final windows",
+        "Reading the test driver's output made it drop later records.",
         (("*join/* window*/*/read *",), Right()),
     ),
     *_row(
         "0.7.0",
-        "a blocking producer in a child process",
+        "A producer can be a child's argument under Python's default start method.",
         (("default/ending", "default/stored", "spawn/ending", "spawn/stored"), Right()),
     ),
     *_row(
         "0.7.0",
-        "Streams windows without `grace=`",
+        "A default grace of zero left out every record that came out of order.",
         (
             ("window without grace",),
             Fails(
@@ -420,9 +445,11 @@ _CLIENTS = [
             ),
         ),
     ),
-    *_row("0.7.0", "Streams on topics that transactions write", (("after an abort",), Right())),
+    *_row("0.7.0", "Aborted records are not Streams' input.", (("after an abort",), Right())),
     *_row(
-        "0.7.0", "Streams with state and no `processing.guarantee`", (("transactions",), Right())
+        "0.7.0",
+        "Streams with state uses transactions, because a crash counted records twice.",
+        (("transactions",), Right()),
     ),
 ]
 
@@ -430,7 +457,7 @@ _IDS_ACL = "- {user: registry, operations: [create, read, write], topic: __barna
 _VALUES = [
     *_row(
         "0.7.0",
-        "a registry whose user has ACLs",
+        "The registry records its ids in a second topic, so that none is issued twice.",
         (
             ("files/logins.yaml",),
             _replaced(("configs], topic: _schemas}", f"configs], topic: _schemas}}\n{_IDS_ACL}")),
@@ -438,20 +465,22 @@ _VALUES = [
     ),
     *_row(
         "0.7.0",
-        "Connect, with nulls in fields that have defaults",
+        "NULL is a value, so a field's default no longer replaces it.",
         (("Java's name/null/unset",), Is([None])),
     ),
     *_row(
-        "0.7.0", "A connector under a Java class's name", (("Java's name/digits/unset",), Is([]))
+        "0.7.0",
+        "A Java class's name chooses the notation, and no longer permits Java's losses.",
+        (("Java's name/digits/unset",), Is([])),
     ),
     *_row(
         "0.7.0",
-        "the `Protobuf` deserializer",
+        "`Protobuf` returned the values of another field or message.",
         (("legal/*/consumer of * records", "protobuf of another type"), Right()),
     ),
     *_row(
         "0.7.0",
-        "`Avro` with a schema that differs from the writer's",
+        "A consumer gets its own schema's types, so that it can write what it has read.",
         (("avro/*/consumer of *",), Right()),
         (
             ("avro/date to timestamp/consumer of old records*",),
@@ -460,7 +489,7 @@ _VALUES = [
     ),
     *_row(
         "0.7.0",
-        "Connect's Protobuf converter, after a column is renamed",
+        "A renamed column gets a new field number, since a number must keep its meaning.",
         (
             ("captured protobuf/column renamed/extra/values",),
             FromOld(lambda old: [None] * 3 + old[3:]),
@@ -486,17 +515,31 @@ _NO_SUM_OF = (
     "SqlError: Binder Error: No function matches the given name and argument types 'sum({})'. You "
     "might need to add explicit type casts."
 )
+_AMBIGUOUS = (
+    "SqlError: {} {} holds numbers as text, and comparing it with {} gives another result as numbers "
+    "than as text. For numbers, write {} without quotes. For text, write {}"
+)
 _QUERIES = [
-    *_row("0.7.0", "SQL on a key of a `JSON` column", (("objects/*",), Right())),
     *_row(
         "0.7.0",
-        "a query or filter that orders numbers in text",
-        ((*_ordered(("*",)), "*/filter greater", "conditions/*/price *"), Right()),
-        ((*_ordered(("*",)), "conditions/sql/price *"), NoLongerWarns(_AS_TEXT)),
+        "Late matches moved all matches of their partition to the end of a search.",
+        (("pages/search", "pages/filter"), Right()),
     ),
     *_row(
         "0.7.0",
-        "SQL on a number that has become one of Connect's times",
+        "A key of a `JSON` column has its value's type, because matches and nulls were missing.",
+        (("objects/*",), Right()),
+    ),
+    *_row(
+        "0.7.0",
+        "Numbers in text are ordered as numbers. A bound that could mean either order fails.",
+        ((*_ordered(("*",)), "*/filter greater", "conditions/*/price *"), Right()),
+        ((*_ordered(("*",)), "conditions/sql/price *"), NoLongerWarns(_AS_TEXT)),
+        (("conditions/sql/price *", "*/greater"), Fails(_AMBIGUOUS)),
+    ),
+    *_row(
+        "0.7.0",
+        "Old records are times too, because a column of both was compared as text.",
         (_each("{}/*", *_TO_TIME), Right()),
         (_types(_TO_TIME[:1], "F"), Is(["timestamp[us, tz=UTC]"])),
         (_types(_TO_TIME[1:], "F"), Is(["date32[day]"])),
@@ -509,7 +552,7 @@ _QUERIES = [
     ),
     *_row(
         "0.7.0",
-        "SQL on records that are not JSON, or can't be decoded",
+        "A query counts every record or fails, instead of leaving some out.",
         (("uncommon/text and NaN", "uncommon/event_type"), Right()),
         (
             ("uncommon/text and NaN", "uncommon/event_type"),
@@ -533,5 +576,54 @@ _QUERIES = [
     ),
 ]
 
-_SINCE_0_7 = [*_FILES, *_NODES, *_CLIENTS, *_VALUES, *_QUERIES]
+_OWN_FILE = ["CLIENT_CONFIG", "as CLIENT_CONFIG"]
+_COMMANDS = [
+    *_row(
+        "0.7.0",
+        "A program reaches the same cluster under `streams run` as under `python`.",
+        (
+            (
+                "streams with COMMAND_CONFIG",
+                "streams with BOOTSTRAP",
+                "streams with COMMAND_CONFIG, BOOTSTRAP",
+            ),
+            Is(_OWN_FILE),
+        ),
+        (("streams with own, BOOTSTRAP",), Is(["as own", "own"])),
+    ),
+    *_row(
+        "0.7.0",
+        "`dlq list` shows each letter's value, and counts only those that were not sent back.",
+        (("topics after",), Is([{"records": 0, "topic": "dlq.jobs"}])),
+        (
+            ("queues/dlq list dlq.jobs/printed",),
+            Is("PARTITION OFFSET FROM KEY ATTEMPTS EXCEPTION MESSAGE VALUE"),
+        ),
+    ),
+]
+
+_PUSH = ["x-github-event", "b'push'"]
+_PLACE = ["offset", "partition", "records"]
+_FORM, _JSON_TYPE = (
+    ["content-type", f"b'application/{each}'"] for each in ("x-www-form-urlencoded", "json")
+)
+_GATEWAY = [
+    *_row(
+        "0.7.0",
+        "A request that followed a refused upload could be dropped.",
+        (("*/body still arriving/then */status and copies",), Right()),
+    ),
+    *_row(
+        "0.7.0",
+        "With a stored signature, any reader could post the event again as another.",
+        (("github/JSON",), Is([_PLACE, [["b'b c'", 'b\'{"a": "b c"}\'', [_FORM, _PUSH]]]])),
+    ),
+    *_row(
+        "0.7.0",
+        "GitHub's form is stored as its JSON, so that readers can decode it.",
+        (("github/form",), Is([_PLACE, [["b'1'", "b'{\"a\":1}'", [_JSON_TYPE, _PUSH]]]])),
+    ),
+]
+
+_SINCE_0_7 = [*_FILES, *_NODES, *_CLIENTS, *_VALUES, *_QUERIES, *_COMMANDS, *_GATEWAY]
 DECISIONS = [*_SQL, *_PROGRAMS, *_SINKS, *_OPERATIONS, *_SINCE_0_7]

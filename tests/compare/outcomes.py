@@ -99,12 +99,12 @@ type Outcome = Is | Right | FromOld | AtMost | Warns | NoLongerWarns | Fails
 class Decision:
     """Differences that we mean. They first show against the release `since`.
 
-    `row` is the first cell of their row in the changelog's table for that release, and `outcome` is
-    what that row promises. `names` are the observations' names, in which a `*` stands for any text.
+    `reason` says in a sentence why users gain by them, and `outcome` is what the new code
+    promises. `names` are the observations' names, in which a `*` stands for any text.
     """
 
     since: str
-    row: str
+    reason: str
     names: tuple[str, ...]
     outcome: Outcome
 

@@ -2,7 +2,6 @@
 
 import ast
 import json
-import re
 from typing import get_args
 from unittest.mock import ANY, Mock
 
@@ -115,7 +114,7 @@ OUTCOMES = {
 @pytest.mark.parametrize("outcome", OUTCOMES, ids=lambda each: type(each).__name__)
 def test_a_decision_covers_its_outcome_and_no_other(outcome):
     old, meant, others = OUTCOMES[outcome]
-    decision = Decision("0.6.0", "row", ("*",), outcome)
+    decision = Decision("0.6.0", "reason", ("*",), outcome)
 
     def is_covered(new):
         found = differences(seen(old), seen(new))
@@ -140,7 +139,7 @@ class Anything(Right):
 @pytest.mark.parametrize("outcome", [(), [None], [""], [".*"], [bool], [Mock()], [Anything()]])
 def test_a_decision_needs_one_of_those_outcomes(outcome):
     with pytest.raises(TypeError):
-        Decision("0.6.0", "row", ("a",), *outcome)
+        Decision("0.6.0", "reason", ("a",), *outcome)
 
 
 @pytest.mark.parametrize("text", ["", "{}", "{} {}", "error: {}", "{}: {} is {}"])
@@ -159,7 +158,7 @@ def test_no_value_stands_for_all():
 
 
 def test_a_decision_covers_only_its_names():
-    decision = Decision("0.6.0", "row", ("a.b/*/sum",), Is(0))
+    decision = Decision("0.6.0", "reason", ("a.b/*/sum",), Is(0))
     assert decision.covers(Difference("a.b/c/d/sum", "result", "null", "0"))
     assert not decision.covers(Difference("a.b/c/sum/types", "result", "null", "0"))
     assert not decision.covers(Difference("axb/c/sum", "result", "null", "0"))
@@ -170,16 +169,15 @@ def test_a_decision_holds_only_across_its_release():
     assert "0.6.0" not in {each.since for each in decisions_between("0.7.0", "tree")}
 
 
-def test_each_decision_has_its_row_in_the_upgrade_table():
-    changelog = (REPOSITORY / "CHANGELOG.md").read_text("utf-8")
-    for each in DECISIONS:
-        heading = f"### Upgrading from {each.since.removesuffix('.0')}\n"
-        section = changelog.split(heading)[1].split("\n#")[0]
-        assert each.row in re.findall(r"(?m)^\| (.*?) \|", section), f"{heading} lacks this row"
+def test_each_decision_gives_its_reason_in_a_sentence():
+    reasons = {each.reason for each in DECISIONS}
+    assert [each for each in reasons if len(each.split()) < 5 or not each.endswith(".")] == []
 
 
 STARTS_COMMANDS = "tests.support.forked"
 """It runs the command line in forks. A scenario sees only their output."""
+RUNS_A_COMMAND = "barnabas.cli.main:run"
+"""The command line in the scenario's own process, for a scenario that watches its connections."""
 
 
 def imports_of(module):
@@ -194,6 +192,7 @@ def imports_of(module):
 
 def test_scenarios_import_only_public_names():
     documented = json.loads(SNAPSHOT.read_text())["documented imports"]
+    documented.append(RUNS_A_COMMAND)
     scenarios = (REPOSITORY / "tests/compare/scenarios").glob("*.py")
     left = [f"tests.compare.scenarios.{each.stem}" for each in scenarios]
     known, private = {*left, STARTS_COMMANDS}, []

@@ -20,6 +20,7 @@ SCENARIOS = [
     Scenario("queries.text"),
     Scenario("browsing.records"),
     Scenario("posting.records"),
+    Scenario("posting.stores_and_webhooks"),
     Scenario("saved_files.produced"),
     Scenario("reusing.after_a_refusal"),
     Scenario("sinks.application_tables", "postgres"),
@@ -54,6 +55,8 @@ SCENARIOS = [
         Scenario("sinks.application_tables"),
         Scenario("sinks.records_as_they_come", "mariadb"),
         Scenario("operating.old_directories"),
+        Scenario("operating.applications"),
+        Scenario("dead_letters.redriven"),
     ),
 ]
 SHOWN = 25
@@ -65,6 +68,6 @@ def test_only_listed_differences(scenario, seed):
     found, report = compare(scenario, seed, OLD, NEW)
     if found:
         lines = [line[:300] for each in found[:SHOWN] for line in str(each).splitlines()]
-        advice = "Fix each, or list it in tests/compare/decisions.py with its row in CHANGELOG.md."
+        advice = "Fix each, or list it in tests/compare/decisions.py with its reason."
         summary = f"{len(found)} differences between {OLD} and {NEW}, all of them in {report}"
         pytest.fail("\n".join([summary, advice, *lines]), pytrace=False)
