@@ -52,7 +52,7 @@ run: $(VENV)/.run ## Start a node on localhost:9092 with its data in ./data, and
 cluster: kernels ## Start three nodes on this machine (ARGS=…)
 	@exec $(BIN)/barnabas cluster up --nodes 3 $(ARGS)
 
-test: $(VENV)/.dev $(if $(PART),,$(VENV)/.bytecode) ## The quick tests, in 3 to 10 minutes (PART=streams: one part; ARGS=… goes to pytest)
+test: $(VENV)/.dev $(if $(PART),,$(VENV)/.bytecode) ## The quick tests (PART=streams: one part; ARGS=… goes to pytest)
 	$(PYTEST) $(PARALLEL) $(call select,$(QUICK)) $(ARGS)
 
 test-rest: $(VENV)/.dev ## What `make test` leaves out: slow tests, and those with outside programs
@@ -102,7 +102,7 @@ bench: interop-setup ## Measure beside Apache Kafka and others, and write benchm
 	$(BIN)/python -m benchmarks $(ARGS)
 
 # With CI=true, a missing tool fails its tests instead of skipping them.
-release-test: $(VENV)/.dev ## The fixed tests that CI leaves out, in 100 to 200 minutes; a second run resumes (PART=…)
+release-test: $(VENV)/.dev ## The fixed tests that CI leaves out; a second run resumes (PART=…)
 	ledger=$$($(BIN)/python -m tests.support.ledger); \
 	CI=true exec $(PYTEST) $(PARALLEL) $(call select,release) --ledger=build/release-test/$$ledger \
 	  $(if $(MINUTES),--minutes=$(MINUTES)) --timeout 3600 -rfEs $(ARGS)

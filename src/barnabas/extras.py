@@ -23,7 +23,7 @@ MISSING: Final = "BARNABAS_MISSING_EXTRAS"
 def install_hint(*extras: str) -> str:
     """The command that installs extras into this environment: `pip install 'fastavro>=1.10'`."""
     if "rocksdb" in extras and sys.version_info >= (3, 15):
-        return "install the extra rocksdb on Python 3.14 or older; rocksdict has no newer build"
+        return "install the extra rocksdb on Python 3.14; rocksdict has no newer build"
     wanted = sorted({*extras, *os.environ.get(MISSING, "").split()})
     if project := _uv_project():
         return _quoted(["uv", "add", *_elsewhere(project), f"barnabas[{','.join(wanted)}]"])

@@ -107,9 +107,16 @@ def test_the_written_pages_stay_within_their_words() -> None:
     assert sum(counts.values()) <= words.LIMIT, "see `python -m tools.manual.words`"
 
 
+def test_the_changelog_is_short_and_has_one_release() -> None:
+    changelog = (repository.ROOT / "CHANGELOG.md").read_text("utf-8")
+    assert len(changelog.encode()) <= 25_000, "list only what a user must do"
+    release = "Unreleased" if ".dev" in __version__ else __version__
+    assert re.findall(r"(?m)^## (.*)", changelog) == [release, "Older releases"]
+
+
 def test_only_the_upgrade_guide_and_the_changelog_name_older_releases() -> None:
     changelog = (repository.ROOT / "CHANGELOG.md").read_text("utf-8")
-    older = set(re.findall(r"(?m)^## (\d+\.\d+\.\d+)$", changelog)) - {__version__}
+    older = set(re.findall(r"(?m)^\| (?:\w+ )?(\d+\.\d+\.\d+) \|", changelog)) - {__version__}
     assert "0.1.0" in older
     # Not another program's version, which follows its name, nor the tag of the latest image.
     named = rf"(?<![\d.:])(?<!target-csv )({'|'.join(map(re.escape, older))})"

@@ -163,8 +163,9 @@ def test_a_common_change_reaches_the_machines_that_have_the_stored_common_value(
 def test_after_the_upgrade_connect_registers_and_prometheus_only_scrapes(prod, monkeypatch):
     section = (DOCS / "secured-cluster.md").read_text("utf-8").split("## Upgrade\n")[1]
     changelog = (DOCS.parent / "CHANGELOG.md").read_text("utf-8")
-    section += changelog.split("### From 0.4.0\n")[1].split("\n### ")[0]
-    steps = [line.split() for line in re.findall(r"(?m)^barnabas (.*)", section)]
+    lines = re.findall(r"(?m)^barnabas (.*)", section)
+    lines += re.findall(r"`barnabas (.*?)`", re.search(r"(?m)^\| 0\.4\.0 .*", changelog)[0])
+    steps = [line.split() for line in lines]
     machine, data = prod / "machines/one", prod.parent / "node"
     barnabas("format", "--data", data, "--add-scram-file", machine / "first-users", "-s")
     monkeypatch.chdir(prod.parent)
