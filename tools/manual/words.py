@@ -7,7 +7,7 @@ reference does not: docs/reference/ and the generated docs/configuration.md.
 from tools.manual.repository import ROOT
 
 DOCS = ROOT / "docs"
-LIMIT = 63_500
+LIMIT = 60_000
 """A new page is paid for by cuts, so that the manual stays short enough to read."""
 
 
