@@ -23,7 +23,7 @@ BUGS = (
         WAITS,
         "if False:",
         HISTORIES,
-        "broken: .*(lost|read|stale)",
+        "broken: .*(lost|read|repeat|stale)",
     ),
     Bug(
         "a store's conflicts rest on what is not committed",

@@ -105,8 +105,8 @@ class Writer:
         again = {key: (self.versions[key], values) for key, (_, values) in changes.items()}
         try:
             later = await self.store.append_all(again, id=id, timeout_ms=self.timeout_ms())
-        except Conflict as conflict:
-            later = str(conflict)
+        except (Conflict, ValueError) as error:
+            later = str(error)
         except (ClientError, KafkaError) as error:
             assert_passing(error)
             return
@@ -123,6 +123,9 @@ class Writer:
                 self.commands += [(id, encoded, done)] * (id is not None)
             except Conflict as conflict:
                 outcome, versions = "conflict", {conflict.key: conflict.actual}
+            except ValueError as error:  # A retry was taken for other events.
+                self.journal.replays.append((changes, str(error)))
+                outcome, versions = "refused", {}
             except OutcomeUnknown as unknown:
                 outcome, versions, id, is_in_doubt = "unknown", {}, unknown.id, True
             except (ClientError, KafkaError) as error:

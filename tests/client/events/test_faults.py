@@ -245,7 +245,8 @@ async def test_a_repeat_is_recognised_after_every_restart(nodes, store):
     await nodes.healthy()
     async with nodes.store() as other:
         for expected in (0, 1, 3, 9):
-            assert await other.append("k", [b"1", b"2"], expected=expected, id="first") == first
+            repeat = other.append("k", [b"1", b"2"], expected=expected, id="first")
+            assert await outcome(repeat) == first
     assert await logged_values(nodes) == ["1", "2", "3"]
 
 
