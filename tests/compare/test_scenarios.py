@@ -21,6 +21,7 @@ SCENARIOS = [
     Scenario("browsing.records"),
     Scenario("posting.records"),
     Scenario("posting.stores_and_webhooks"),
+    Scenario("event_stores.commands"),
     Scenario("saved_files.produced"),
     Scenario("reusing.after_a_refusal"),
     Scenario("sinks.application_tables", "postgres"),
