@@ -7,6 +7,7 @@ end early or be empty, so that it has to follow the left one. Faults are those o
 import json
 import sys
 from collections import Counter
+from datetime import timedelta
 
 from barnabas.streams import Record, StreamsBuilder, Suppressed, TimeWindows, TopologyTestDriver
 from tests.sim.stream_results import BEGIN, END, MINUTE, TEXT_JSON, ResultsSeed, minutes
@@ -113,6 +114,8 @@ class FinalJoinsSeed(ResultsSeed):
                     rows.append({"shop": "a", "qty": 0, "time": END})
                 records = [Record(row["shop"], row, row["time"]) for row in rows]
                 driver.input_topic(topic).pipe_batch(records)
+            # A side that has ended or is empty follows the other only after `source.idle.ms`.
+            driver.advance_wall_clock(timedelta(seconds=2))
             assert _early(driver.output_topic("out").read()) == sorted(self.expected().items())
 
 
