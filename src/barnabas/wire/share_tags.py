@@ -11,9 +11,9 @@ ignore a payload that is too short.
 import re
 from collections.abc import Iterable
 from enum import IntEnum
+from hashlib import sha256
 from struct import Struct
 from typing import Final, NamedTuple
-from zlib import crc32
 
 from barnabas.wire.private_tags import encode_tag, find_tag
 
@@ -163,7 +163,7 @@ def retry_topic(group_id: str, topic: str) -> str:
     """
     name = re.sub("[^A-Za-z0-9-]", "-", group_id)[:64]
     if name != group_id:
-        name += f"_{crc32(group_id.encode(errors='replace')):08x}"
+        name += f"_{sha256(group_id.encode(errors='replace')).hexdigest()[:8]}"
     return f"{RETRY_PREFIX}{topic}.{name}"
 
 
