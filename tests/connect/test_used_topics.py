@@ -156,13 +156,13 @@ def test_every_built_in_source_and_transform_says_what_it_writes():
 
 
 @pytest.mark.processes
-def test_capture_needs_no_driver_to_name_its_topics():
+def test_a_database_source_needs_no_driver_to_name_its_topics():
     code = """
 import sys
-sys.modules.update(psycopg2=None, pymysql=None)
+sys.modules.update(psycopg2=None, pymysql=None, sqlalchemy=None)
 from barnabas.connect.runtime.used_topics import used_topics
-for name in ("PostgresSource", "MariaDbConnector"):
+for name in ("PostgresSource", "MariaDbConnector", "SqlSource"):
     print(*used_topics({"connector.class": name, "topic.prefix": "db"}).writes)
 """
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
-    assert done.stdout == "db.*\ndb.* db\n"
+    assert done.stdout == "db.*\ndb.* db\ndb*\n"

@@ -6,8 +6,10 @@ import threading
 import pytest
 
 from barnabas.connect import ConfigError, ConnectError, DataError, RetriableError, Sink, Source
+from barnabas.server.controller.topics import INTERNAL_TOPICS
 from barnabas.sync import Producer
 from barnabas.testing import Broker, ConnectWorker
+from barnabas.wire.lineage import OWNERS_TOPIC
 from tests.connect.workers import produce
 from tests.support.waiting import PATIENCE_S
 
@@ -60,6 +62,21 @@ def test_a_sink_that_buffers_writes_at_once(fresh_kafka, connect_worker, tmp_pat
         produce(fresh_kafka.bootstrap_servers, "rows", [b'{"n":1}'])
         connect_worker.drain()
         assert len(list(tmp_path.rglob("rows*.json"))) == count
+
+
+def test_a_pattern_skips_internal_topics_that_the_broker_does_not_mark(
+    fresh_kafka, connect_worker, tmp_path, monkeypatch
+):
+    for handler in ("metadata", "describe_topic_partitions"):  # Apache Kafka marks none of ours.
+        monkeypatch.setattr(
+            f"barnabas.server.handlers.{handler}.LISTED_AS_INTERNAL", INTERNAL_TOPICS
+        )
+    for topic in (OWNERS_TOPIC, "_webhooks", "lines"):
+        produce(fresh_kafka.bootstrap_servers, topic, [topic.encode()])
+    config = {"connector.class": "FileStreamSink", "topics.regex": ".*", "file": tmp_path / "out"}
+    connect_worker.add(config | {"value.converter": "StringConverter"})
+    connect_worker.drain(10)
+    assert (tmp_path / "out").read_text() == "lines\n"
 
 
 def test_transactions_do_not_hold_a_drain_up(fresh_kafka, connect_worker, tmp_path):

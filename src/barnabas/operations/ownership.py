@@ -39,7 +39,7 @@ from barnabas.client.errors import ClientError, is_denial
 from barnabas.records.errors import CorruptRecord
 from barnabas.records.record import Record
 from barnabas.wire.errors import KafkaError
-from barnabas.wire.lineage import LINEAGE_TOPIC, SCHEMA_IDS_TOPIC
+from barnabas.wire.lineage import LINEAGE_TOPIC, OWNERS_TOPIC, SCHEMA_IDS_TOPIC
 from barnabas.wire.secret_topics import WEBHOOKS, is_webhooks
 from barnabas.wire.share_tags import RETRY_PREFIX
 
@@ -51,7 +51,7 @@ MANIFEST: Final = "-streams-manifest"
 ALL_BROKERS: Final = ConfigResource(ResourceType.BROKER, "")
 _OF_BROKERS: Final = (
     *("__consumer_offsets", "__transaction_state", "__share_group_state"),
-    *("__remote_log_metadata", LINEAGE_TOPIC, SCHEMA_IDS_TOPIC, "__barnabas_owners"),
+    *("__remote_log_metadata", LINEAGE_TOPIC, SCHEMA_IDS_TOPIC, OWNERS_TOPIC),
 )
 INTERNAL_TOPIC: Final = re.compile("|".join((*_OF_BROKERS, "__barnabas_.*")))
 INTERNAL_NAMES: Final = (
@@ -172,10 +172,11 @@ async def read_owners(cluster: Cluster, configs: Configs, *, services: bool) -> 
     return owners
 
 
-async def internal_topics(cluster: Cluster) -> dict[str, bool]:
+async def internal_topics(cluster: Cluster, prefixes: tuple[str, ...]) -> dict[str, bool]:
     """Return each topic of the cluster, and whether it is internal. Raises the client's errors.
 
-    A name like those of Streams counts only under the id of a manifest or a group.
+    A name like those of Streams counts only under the id of a manifest or a group. The result is
+    exact only for the topics under `prefixes`, because reading all others would take long.
     """
     admin, owners = Admin.over(cluster), Owners()
     topics = await admin.list_topics(list_internal=True)
@@ -186,9 +187,12 @@ async def internal_topics(cluster: Cluster) -> dict[str, bool]:
         cuts = [at for at, letter in enumerate(name) if letter == "-" and name[:at] in ids]
         if any(is_of_streams(name[at + 1 :]) for at in cuts):
             found.add(name)
-    others = [ConfigResource(ResourceType.TOPIC, name) for name in topics.keys() - found]
-    allowed = await partial_results(admin.describe_configs(others, ["cleanup.policy"]))
-    await _add_connect_and_registry(owners, cluster, [each.name for each in allowed])
+    reached = {name for name in topics if name.startswith(prefixes)}
+    for names in (reached, topics.keys() - reached):
+        others = [ConfigResource(ResourceType.TOPIC, name) for name in names - found]
+        allowed = await partial_results(admin.describe_configs(others, ["cleanup.policy"]))
+        if not await _add_connect_and_registry(owners, cluster, [each.name for each in allowed]):
+            break
     found |= {t for t in topics if is_webhooks(t) or t.startswith(RETRY_PREFIX)}
     found |= {t for t in topics if INTERNAL_TOPIC.fullmatch(t) or _OF_MIRRORS.fullmatch(t)}
     return dict.fromkeys(topics, False) | dict.fromkeys(found | owners.internal, True)
@@ -203,12 +207,11 @@ def is_of_streams(topic: str) -> bool:
 async def _add_streams(owners: Owners, cluster: Cluster, topics: Collection[str]) -> None:
     # Streams is imported late, because a node that applies a file at its start does not need it.
     from barnabas.streams.deployment.ownership import INTERNAL_NAME, application_topics
-    from barnabas.streams.topology.plan import MANIFEST_SUFFIX
 
     for name in topics:
-        if re.fullmatch(f".*(?:{INTERNAL_NAME.pattern}|{MANIFEST_SUFFIX})", name):
+        if re.fullmatch(f".*(?:{INTERNAL_NAME.pattern}|{MANIFEST})", name):
             owners.state_topics.setdefault(name, "it is named like a topic of Streams")
-        if (application := name.removesuffix(MANIFEST_SUFFIX)) != name:
+        if (application := name.removesuffix(MANIFEST)) != name:
             with suppress(ValueError, *_UNREADABLE):
                 _, found = await application_topics(cluster, application, topics)
                 reason = f"the Streams application {application} owns it"
@@ -217,7 +220,8 @@ async def _add_streams(owners: Owners, cluster: Cluster, topics: Collection[str]
 
 async def _add_connect_and_registry(
     owners: Owners, cluster: Cluster, topics: Collection[str]
-) -> None:
+) -> bool:
+    """Return whether a topic is empty or unreadable, so that only another can say whose it is."""
     admin, state = Admin.over(cluster), owners.state_topics
     others = (t for t in topics if not (t in state or INTERNAL_TOPIC.fullmatch(t)))
     resources = [ConfigResource(ResourceType.TOPIC, name) for name in others]
@@ -260,6 +264,7 @@ async def _add_connect_and_registry(
     for name in topics:
         if _CONNECT_NAME.fullmatch(name) or _OTHER_NAME.fullmatch(name):
             state.setdefault(name, "it is named like a service's topic")
+    return bool(empty or unread)
 
 
 def _connectors_topics(records: _Records) -> dict[str, str]:

@@ -21,6 +21,7 @@ from barnabas.connect.runtime.config_store import CONNECTOR
 from barnabas.connect.runtime.connector_config import ConnectorSpec
 from barnabas.connect.runtime.launch import running, until_failure
 from barnabas.connect.runtime.operations import Operations
+from barnabas.connect.runtime.sink_task import needs_naming
 from barnabas.connect.runtime.task import FAILED, TaskRunner
 from barnabas.connect.runtime.topics import missing_text
 from barnabas.connect.runtime.worker_config import WorkerConfig
@@ -28,7 +29,6 @@ from barnabas.host.background import LoopThread
 from barnabas.operations.apply.application import has_connectors, read_application
 from barnabas.operations.exits import Exit
 from barnabas.operations.properties_file import MAX_FILE_BYTES, parse_properties
-from barnabas.wire.lineage import LINEAGE_TOPIC
 from barnabas.wire.partitions import TopicPartition
 
 T = TypeVar("T")
@@ -175,9 +175,8 @@ class ConnectWorker:
         existing = list(await admin.list_topics(list_internal=bool(topics)))
         if missing := set(topics) - set(existing):
             raise ConnectError(f"{spec.name}: {missing_text(missing, existing)}")
-        topics = topics or {*filter(spec.config["topics.regex"].fullmatch, existing)} - {
-            LINEAGE_TOPIC
-        }
+        matched = (t for t in existing if spec.config["topics.regex"].fullmatch(t))
+        topics = topics or [each for each in matched if not needs_naming(each, spec)]
         found = (await admin.describe_topics(topics)).values()
         wanted = {(t.name, n): OffsetSpec.LATEST for t in found for n in range(len(t.partitions))}
         ends = await admin.list_offsets(wanted, read_committed=True)

@@ -2,12 +2,19 @@
 
 import json
 import logging
+from types import SimpleNamespace
 
 import pytest
 
 from barnabas.connect.runtime.secrets import Secrets
-from barnabas.host.net.announcements import STREAMS_FOLDER, failures
+from barnabas.host.net.announcements import (
+    STREAMS_FOLDER,
+    StreamsFailure,
+    announce_failure,
+    failures,
+)
 from barnabas.launch.dev.events import read_entry
+from barnabas.launch.dev.processes import Process
 from barnabas.launch.dev.session import read_file
 from barnabas.launch.logs import HumanFormatter, JsonFormatter
 from barnabas.serialization import String
@@ -90,3 +97,10 @@ def test_streams_reports_a_failure_and_only_a_refusal_asks_for_a_reset(
     with pytest.raises(StreamsError):
         run("new")
     assert [each.needs_reset for each in failures(folder)] == [True]
+
+
+def test_an_application_that_its_program_has_started_again_no_longer_counts_as_failed(tmp_path):
+    process = SimpleNamespace(folder=str(tmp_path), is_stopping=False, reported={"sums"})
+    assert (Process.new_failures(process), process.reported) == ([], set())
+    announce_failure(process.folder, "sums", again := StreamsFailure("sums", "Again."))
+    assert Process.new_failures(process) == [again]

@@ -97,3 +97,14 @@ def test_a_second_save_with_the_same_time_and_size_is_noticed_and_run(tmp_path):
         assert subprocess.check_output(command, cwd=tmp_path, env=variables).split() == [
             word.encode()
         ]
+
+
+def test_a_large_watched_file_is_not_read_whole(tmp_path):
+    def stamp_with(byte):
+        with (tmp_path / "model.bin").open("wb") as file:
+            file.seek(8 << 20)
+            file.write(byte)
+        os.utime(file.name, (1e9, 1e9))
+        return sources_of(tmp_path, "serve", ["model.bin"])
+
+    assert stamp_with(b"a") == stamp_with(b"b") != stamp_with(b"bb")

@@ -248,3 +248,14 @@ def test_a_login_that_cannot_read_the_owners_changes_nothing(tmp_path, barnabas,
     kim = Checkout(ops.folder, barnabas, admin | login)
     assert kim.apply("topics: {t: }")[:2] == UNCHANGED
     assert f"you need Read on {OWNERS_TOPIC}" in kim.apply("topics: {t: {partitions: 2}}").err
+    ops.deploy(f"acls: {{user: kim, operations: all, topic: {OWNERS_TOPIC}, deny: true}}", "-y")
+    ops.deploy("acls: {user: kim, operations: [alter, describe], cluster: true}")
+    refused = kim.apply("name: blog", "--dry-run")
+    assert (refused.code, "need Create and Write" in refused.err) == (1, True)
+
+
+@pytest.mark.slow
+def test_a_user_with_a_dot_in_its_name_does_not_stop_the_operators_file(tmp_path, barnabas, admin):
+    *_, ops = checkouts(tmp_path, barnabas, admin)
+    ops.deploy("{topics: {t: }, acls: {user: svc.billing, operations: write, topic: t}}")
+    assert "may belong to svc" in ops.deploy("topics: {t: {partitions: 2}}").err

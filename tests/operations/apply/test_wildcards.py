@@ -6,6 +6,7 @@ import pytest
 import yaml
 
 from barnabas.admin import NewTopic
+from barnabas.operations import ownership
 from barnabas.operations.apply.application import read_application
 from barnabas.operations.apply.claims import covers
 from barnabas.operations.apply.rights import least_rights
@@ -116,6 +117,30 @@ def test_a_pattern_skips_connects_topics_under_any_name(tmp_path, barnabas):
             assert set(own.list_topics(list_internal=True)) == set(ordinary)
         eventually(lambda: (tmp_path / "out").read_text() == "orders\n", ignoring=OSError)
         assert app.apply(file).out == "Nothing to change.\n"
+
+
+@pytest.mark.slow
+def test_only_the_topics_under_a_wildcard_are_read_unless_one_is_empty(
+    tmp_path, barnabas, monkeypatch
+):
+    read = set()
+
+    def noted(cluster, topic, *others, read_records=ownership.read_records):
+        read.add(topic)
+        return read_records(cluster, topic, *others)
+
+    monkeypatch.setattr(ownership, "read_records", noted)
+    file = {"name": "n", "programs": {"p": {"reads": "a*"}}}
+    with secured() as admin, Admin(admin) as root, Producer(admin) as producer:
+        compact = {"cleanup.policy": "compact"}
+        root.create_topics([NewTopic(name, 1, 1, compact) for name in ("a", "cfg")])
+        producer.send("a", b"v", key=b"k").result()
+        producer.send("cfg", b'{"barnabas.topics": ["a-status"]}', key=b"session-key").result()
+        app = Checkout(tmp_path / "app", barnabas, admin)
+        app.deploy(file)
+        assert read == {"a"}
+        root.create_topics([NewTopic("a-status", 1, 1, compact)])
+        assert "deny User:n.p to all literal topic 'a-status'" in app.deploy(file).out
 
 
 @pytest.mark.slow

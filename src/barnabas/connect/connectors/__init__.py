@@ -153,6 +153,7 @@ BUILT_IN = (
         "barnabas.connect.connectors.sql.source",
         "SqlSource",
         ("SqlSource", "io.aiven.connect.jdbc.JdbcSourceConnector"),
+        without_driver="barnabas.connect.connectors.sql.source_topics",
     ),
     Plugin(
         "sink",

@@ -64,7 +64,7 @@ from barnabas.host.clock import monotonic_ms, wall_ms
 from barnabas.sync import Admin, Consumer
 from barnabas.telemetry import get_logger
 from barnabas.wire.errors import ErrorCode, KafkaError
-from barnabas.wire.lineage import LINEAGE_TOPIC, Position, Verdict
+from barnabas.wire.lineage import Position, Verdict
 from barnabas.wire.partitions import TopicPartition
 from barnabas.wire.secret_topics import is_webhooks
 
@@ -98,6 +98,12 @@ def sink_pipeline(spec: ConnectorSpec, recover: Recover) -> Pipeline:
     """Create the pipeline of converters and transforms for a sink's config."""
     restores = spec.config[microseconds.SETTING] == "restore"
     return Pipeline(spec.converters, spec.steps, recover, restores_micros=restores)
+
+
+def needs_naming(topic: str, spec: ConnectorSpec) -> bool:
+    """Whether `topics.regex` skips a topic, since it has passwords or is internal to Barnabas."""
+    is_ours = topic.startswith("__barnabas_")  # Apache Kafka doesn't mark these as internal.
+    return is_ours or is_webhooks(topic) or topic == spec.worker["config.storage.topic"]
 
 
 class _Interrupted(Exception):
@@ -414,11 +420,8 @@ class SinkTask:
         self._member.joined()
         if self._file is not None:
             self._file.hold(self._member.member_id)
-        # `topics.regex` may match topics with passwords, or the one that a restore creates. A sink
-        # gets those only by name.
         if not self._spec.config["topics"]:
-            internal = LINEAGE_TOPIC, self._spec.worker["config.storage.topic"]
-            left_out = {name for name in partitions if name[0] in internal or is_webhooks(name[0])}
+            left_out = {name for name in partitions if needs_naming(name[0], self._spec)}
             self._pause(True, left_out)
             partitions = [name for name in partitions if name not in left_out]
         counters.awaited -= {topic for topic, _ in partitions}

@@ -89,6 +89,7 @@ class Process:
     def new_failures(self) -> list[StreamsFailure]:
         """The failures of its Streams applications that are yet to be shown. It may still run."""
         found = [] if self.is_stopping else reports.failures(self.folder)
+        self.reported &= {each.application_id for each in found}  # It may have started one again.
         return [each for each in found if each.application_id not in self.reported]
 
     @property
@@ -115,9 +116,7 @@ class Process:
             self._announce_death(text)
         elif not self.is_stopping:
             self._show("dev", f"{self._name} has finished.")
-        reports.withdraw(
-            self.folder, "*.url"
-        )  # A program that was killed has not done that itself.
+        reports.withdraw(self.folder, "*.url")  # A killed program has not done that itself.
         return child.returncode
 
     def _announce_death(self, text: str) -> None:

@@ -123,10 +123,8 @@ class Session:
         self._prepare_environment()
         self.application = read_file(options.file, secure=options.secure)
         self._dotenv: dict[str, str] = {}
-        self._access, self._members = (
-            Access(options.data, secure=options.secure),
-            Members(self._say),
-        )
+        self._access = Access(options.data, secure=options.secure)
+        self._members = Members(self._say)
         self._processes, self._port = Processes(show, self._from_worker, self._on_end), 0
         self._is_up, self._one_has_ended = asyncio.Event(), asyncio.Event()
         self._cluster: Cluster | None = None
@@ -182,10 +180,8 @@ class Session:
         for name in _OF_OTHER_CLUSTERS:
             os.environ.pop(name, None)
         os.environ |= {_ADDRESSES[n]: url for n, url in self._urls.items() if n in _ADDRESSES}
-        os.environ |= {
-            BOOTSTRAP_VARIABLE: f"{HOST}:{self._options.ports['node']}",
-            "PYTHONUNBUFFERED": "1",
-        }
+        os.environ[BOOTSTRAP_VARIABLE] = f"{HOST}:{self._options.ports['node']}"
+        os.environ["PYTHONUNBUFFERED"] = "1"
         os.environ[STREAMS_STATE] = str(self._options.data / data.STATE)
 
     def _from_node(self, label: str, entry: Entry) -> None:
@@ -450,11 +446,8 @@ class Session:
         for name, (command, own, watch) in self.application.programs.items():
             variables = self._dotenv | self._access.variables(name)
             variables[STREAMS_FOLDER] = str(self._options.data / data.URLS / name)
-            sources, streams = (
-                sources_of(self._folder, command, watch),
-                self.application.needs[name].streams,
-            )
-            runs[name] = Run(command, variables | own, sources, streams=streams)
+            sources, needs = sources_of(self._folder, command, watch), self.application.needs[name]
+            runs[name] = Run(command, variables | own, sources, streams=needs.streams)
         return runs
 
     def _say_unwatched(self) -> None:

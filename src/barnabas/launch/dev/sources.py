@@ -20,8 +20,8 @@ from typing import Final, TypeAlias
 
 from barnabas.host.clock import wall_ms
 
-Stamp: TypeAlias = tuple[int, bytes]
-"""A file's time of change and a hash of its content. It differs after each save."""
+Stamp: TypeAlias = tuple[int, int, bytes]
+"""A file's time of change, its size, and a hash of its first MiB. It differs after each save."""
 _COARSE_S: Final = 3
 """Two saves within this time may leave a file the same times. FAT counts in steps of 2 s."""
 _SCRIPTS: Final = (".py", ".sh", ".js", ".mjs", ".ts", ".rb", ".go")
@@ -35,7 +35,8 @@ def stamps(paths: Iterable[Path]) -> dict[Path, Stamp]:
             status = path.stat()
             is_recent = wall_ms() / 1000 - max(status.st_mtime, status.st_ctime) < _COARSE_S
             digest = _digest.__wrapped__ if is_recent else _digest
-            found[path] = status.st_mtime_ns, digest(path, status.st_mtime_ns, status.st_ctime_ns)
+            head = digest(path, status.st_mtime_ns, status.st_ctime_ns)
+            found[path] = status.st_mtime_ns, status.st_size, head
     return found
 
 
@@ -44,7 +45,7 @@ def _digest(path: Path, *_times: int) -> bytes:
     if not isfile(path):  # Some password managers make .env a pipe.
         return b""
     with path.open("rb") as file:
-        return hashlib.file_digest(file, "sha1").digest()
+        return hashlib.sha256(file.read(1 << 20)).digest()
 
 
 def forget_bytecode(sources: Iterable[Path]) -> None:

@@ -249,9 +249,10 @@ class Ownership:
         return login if login.name.partition(".")[0] in owners else Thing("ACL", acl_text(acl))
 
     def check_change(self, thing: Thing) -> None:
-        """Add a problem if `thing` is another's, or a risk if only ACLs say so."""
+        """Add a problem if `thing` is another's. ACLs alone never stop a file without a name."""
         if (claim := self.holder(thing)) and claim in self._shown:
-            self.risks.append(f"The {thing} changes, and may belong to {claim.application}.")
+            doubts = self.risks if self.wishes.application else self.notes
+            doubts.append(f"The {thing} changes, and may belong to {claim.application}.")
         elif claim:
             self.problems.append(
                 f"The {thing} belongs to {claim.application}, so only that application's file may "

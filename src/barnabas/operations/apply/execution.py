@@ -168,7 +168,7 @@ class Applier:
             await propose(self._cluster, now.record, claims)
 
     async def _ownership(self, wishes: Wishes, acls: Collection[AclBinding]) -> Ownership:
-        record = await read_record(self._cluster)
+        record = await read_record(self._cluster, is_needed=bool(wishes.application))
         ids = {name: each.id.hex() for name, each in (await self._admin.list_topics()).items()}
         return Ownership(wishes, record, acls, ids)
 
@@ -227,8 +227,9 @@ class Applier:
         while True:
             try:
                 plan = await self._compare(owners)
-                if plan.hidden_topics and not done.hidden_topics:
-                    return  # the file's ACLs hide its topics from the caller
+                is_blind = plan.ownership.record.revision is None
+                if is_blind or (plan.hidden_topics and not done.hidden_topics):
+                    return  # the file's ACLs hide the owners or its topics from the caller
                 left = plan.problems + plan.lines
             except (AdminError, KafkaError) as error:
                 if all(map(is_denial, causes(error))):

@@ -30,11 +30,11 @@ from barnabas.operations.apply.overlap import (
 from barnabas.operations.apply.owner_topic import read_record
 from barnabas.operations.apply.plan import Plan
 from barnabas.operations.apply.rights import (
-    has_wildcard,
     least_rights,
     login_of,
     logins_of,
     overlaps,
+    prefixes_in,
 )
 from barnabas.operations.apply.spec import Spec
 from barnabas.operations.apply.state import read_state, try_password, unless
@@ -134,8 +134,8 @@ class LoginPlan:
             raise Failure(
                 "The cluster has ACLs, but this listener has no logins.", Exit.USAGE, hint
             )
-        if has_wildcard(rights := least_rights(spec, self._application)):
-            rights = least_rights(spec, self._application, await internal_topics(cluster))
+        if prefixes := prefixes_in(rights := least_rights(spec, self._application)):
+            rights = least_rights(spec, self._application, await internal_topics(cluster, prefixes))
         merged = {replace(a, principal=f"User:{login_thing(a.principal).name}") for a in acls}
         notes += overlaps(rights, merged | spec.acls, await Admin.over(cluster).list_topics())
         for login in rights.keys() - {acl.principal.partition(":")[2] for acl in spec.acls}:

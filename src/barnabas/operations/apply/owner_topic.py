@@ -65,15 +65,15 @@ def fold(values: list[bytes]) -> Record:
     return Record(revision, frozenset(claims))
 
 
-async def read_record(cluster: Cluster) -> Record:
-    """Read the claims. A login that may not describe the topic finds none, as if it were missing."""
+async def read_record(cluster: Cluster, *, is_needed: bool = False) -> Record:
+    """Read the claims. Unless `is_needed`, a topic that may not be described counts as missing."""
     try:
         await Admin.over(cluster).describe_topics([OWNERS_TOPIC])
         return fold([value for _, value in await read_records(cluster, OWNERS_TOPIC, 1)])
     except AdminError as error:
         cause = error.failures.get(OWNERS_TOPIC)
         if is_denial(cause) or getattr(cause, "code", None) is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
-            return Record()
+            return Record(None if is_needed and is_denial(cause) else 0)
         raise
     except KafkaError as error:
         if is_denial(error):

@@ -32,9 +32,7 @@ from barnabas.operations.apply.claims import (
     GROUP,
     TOPIC,
     Ownership,
-    Record,
     Thing,
-    Wishes,
     acl_text,
     login_thing,
     resource_of,
@@ -88,7 +86,7 @@ class Plan:
     pauses: dict[str, Pause] = field(default_factory=dict)
     """The restored topics for which `backup finish` is to set another retention."""
     owners: Owners = field(default_factory=Owners)
-    ownership: Ownership = field(default_factory=lambda: Ownership(Wishes(), Record(), (), {}))
+    ownership: Ownership = field(default_factory=lambda: State().ownership)
     of_queues: dict[ConfigResource, set[str]] = field(default_factory=dict)
     """The topics, groups and configs that belong to the file's queues, and are never pruned."""
     quotas: list[QuotaAlteration] = field(default_factory=list)
@@ -150,7 +148,10 @@ def _owners(plan: Plan, spec: Spec, state: State) -> None:
     plan.risks += ownership.risks
     plan.problems[:0] = ownership.problems
     if ownership.record.revision is None and (plan.lines or spec.name):
-        plan.problems.append(f"To see what applications own, you need Read on {OWNERS_TOPIC}.")
+        more = f" To record what {spec.name} owns, you need Create and Write too." * bool(spec.name)
+        plan.problems.append(
+            f"To see what applications own, you need Read on {OWNERS_TOPIC}.{more}"
+        )
 
 
 def _changed(plan: Plan, spec: Spec, state: State) -> Iterator[Thing]:

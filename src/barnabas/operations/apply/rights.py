@@ -21,7 +21,7 @@ from barnabas.backup.manifest import SCHEMAS
 from barnabas.client.admin.acls import AclBinding
 from barnabas.client.admin.queues import NewQueue
 from barnabas.operations.apply.application import Application, Connector, Needs
-from barnabas.operations.apply.claims import covers
+from barnabas.operations.apply.claims import TOPIC, covers, resource_of
 from barnabas.operations.apply.connector_needs import connector_needs, has_own_login
 from barnabas.operations.apply.spec import Spec
 from barnabas.operations.apply.webhooks import Webhook
@@ -94,10 +94,10 @@ def least_rights(
     return rights
 
 
-def has_wildcard(rights: Mapping[str, set[AclBinding]]) -> bool:
-    """Whether any of these ACLs is on more than one topic."""
-    acls = (acl for each in rights.values() for acl in each if acl.resource_type is _TOPIC)
-    return any(_pattern(acl).endswith("*") for acl in acls)
+def prefixes_in(rights: Mapping[str, set[AclBinding]]) -> tuple[str, ...]:
+    """The prefixes of topics on which these ACLs are, without their `*`."""
+    things = {resource_of(acl) for each in rights.values() for acl in each}
+    return tuple(each.name[:-1] for each in things if each.kind == TOPIC and each.is_prefix)
 
 
 def used_topics(application: Application) -> set[str]:
@@ -218,7 +218,7 @@ def _denied_internal(
     asked = [(LINEAGE_TOPIC, Operation.READ)]  # After a restore, every reader needs that.
     asked += [(name, operation) for name, operation in granted if not name.endswith("*")]
     asked += [
-        (_pattern(acl), acl.operation)
+        (resource_of(acl).name, acl.operation)
         for acl in acls
         if (acl.resource_type, acl.permission) == (_TOPIC, Permission.ALLOW)
     ]
@@ -263,7 +263,7 @@ def overlaps(
     acls = ours | {
         a for a in existing if a.principal not in logins or a.permission is Permission.DENY
     }
-    names = {acl: _pattern(acl) for acl in acls if acl.resource_type is _TOPIC}
+    names = {acl: resource_of(acl).name for acl in acls if acl.resource_type is _TOPIC}
     for acl, prefix in sorted(names.items()):
         deletes = (acl.operation, acl.permission) == (Operation.DELETE, Permission.ALLOW)
         if deletes and prefix.endswith("-*"):
@@ -277,10 +277,6 @@ def overlaps(
                         f"{acl.principal} may read and delete {name}, which is under its prefix "
                         f"{prefix}. Rename one of the two, or deny that in `acls`."
                     )
-
-
-def _pattern(acl: AclBinding) -> str:
-    return acl.name + "*" * (acl.pattern_type is PatternType.PREFIXED)
 
 
 def _acl(

@@ -7,6 +7,8 @@ from enum import Enum
 from typing import Final, TypeAlias
 
 from barnabas.records.record import Headers
+from barnabas.security.errors import is_refused_login
+from barnabas.serialization.registry.schemas import RegistryUnavailable
 from barnabas.telemetry import message_of, traceback_of
 
 EXHAUSTION_ERRNOS: Final = (errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOSPC, errno.EDQUOT)
@@ -104,10 +106,11 @@ def as_failure(error: BaseException) -> Exception:
     return failure
 
 
-def is_exhaustion(error: BaseException) -> bool:
-    """Whether the process has run out of memory, disk space or file descriptors."""
-    return isinstance(error, MemoryError) or (
-        isinstance(error, OSError) and error.errno in EXHAUSTION_ERRNOS
+def fails_any_record(error: BaseException) -> bool:
+    """Whether the registry is down, a login is refused, or memory, disk or descriptors have run out."""
+    is_full = isinstance(error, OSError) and error.errno in EXHAUSTION_ERRNOS
+    return (
+        is_full or isinstance(error, MemoryError | RegistryUnavailable) or is_refused_login(error)
     )
 
 

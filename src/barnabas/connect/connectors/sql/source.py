@@ -12,14 +12,8 @@ from contextlib import suppress
 from typing import Any, Final
 
 from barnabas.connect import forms
-from barnabas.connect.config import (
-    Config,
-    Refused,
-    Setting,
-    Unused,
-    suggestion,
-)
-from barnabas.connect.connector import Context, Source
+from barnabas.connect.config import Config, Refused, Setting, Unused, suggestion
+from barnabas.connect.connector import Context
 from barnabas.connect.connectors.sql.columns import GRANULARITIES
 from barnabas.connect.connectors.sql.connect import connect
 from barnabas.connect.connectors.sql.database import (
@@ -33,14 +27,10 @@ from barnabas.connect.connectors.sql.database import (
 )
 from barnabas.connect.connectors.sql.dialect import Dialect, TableName
 from barnabas.connect.connectors.sql.parameters import unused_parameters
-from barnabas.connect.connectors.sql.querier import (
-    LIMITS,
-    MIN_SCALE,
-    Querier,
-    column_mapping,
-)
+from barnabas.connect.connectors.sql.querier import LIMITS, MIN_SCALE, Querier, column_mapping
+from barnabas.connect.connectors.sql.source_topics import PREFIX, QUERY, SourceBase
 from barnabas.connect.errors import ConfigError, ConnectError
-from barnabas.connect.patterns import check_distinct_topics, compile_pattern, name_parts, topic_name
+from barnabas.connect.patterns import check_distinct_topics, compile_pattern, name_parts
 from barnabas.connect.records import Batch
 
 _MODES: Final = ("bulk", "incrementing", "timestamp", "timestamp+incrementing")
@@ -56,7 +46,7 @@ def _patterns(texts: Sequence[str]) -> list[Any]:
     return [compile_pattern(text) for text in texts]
 
 
-class SqlSource(Source):
+class SqlSource(SourceBase):
     """Polls tables, or a query, in PostgreSQL, MySQL, MariaDB or SQLite for new rows.
 
     Polling can't see deletes. New rows wait for open transactions that could still commit earlier
@@ -144,19 +134,11 @@ class SqlSource(Source):
             None,
             "In MySQL, the database to read from. Other systems read only the database in the URL.",
         ),
-        Setting(
-            "query", "string", "", "A SELECT to read instead of tables.", aliases=("query.masked",)
-        ),
+        QUERY,
         Setting(
             "query.suffix", "string", "", "Text to append to each statement, such as LIMIT 1000."
         ),
-        Setting(
-            "topic.prefix",
-            "string",
-            "",
-            "The text before the table's name in a topic's name. With a query, it is the "
-            "entire name.",
-        ),
+        PREFIX,
         Setting("poll.interval.ms", "long", 5000, "The wait between two queries.", minimum=0),
         Setting("batch.max.rows", "int", 1000, "The most rows in one batch.", minimum=1),
         Setting(
@@ -250,12 +232,6 @@ class SqlSource(Source):
                 "Java's drivers ignore it; catalog.pattern names a database."
             )
         return ignored
-
-    @classmethod
-    def topics_written(cls, config: Config) -> Sequence[str]:
-        """See `Source`. A query may come from a secret, so only its presence counts."""
-        has_query = config.get("query") != ""
-        return [topic_name(config["topic.prefix"]) + ("" if has_query else "*")]
 
     @classmethod
     def validate(cls, config: Config, context: Context) -> None:

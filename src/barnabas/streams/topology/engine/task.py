@@ -15,9 +15,7 @@ from typing import Any, Final, Literal, Protocol, TypeAlias
 
 from barnabas.context_variables import drop_connections, run_isolated
 from barnabas.records.record import Headers
-from barnabas.security.errors import is_refused_login
 from barnabas.serialization.base import Part
-from barnabas.serialization.registry.schemas import RegistryUnavailable
 from barnabas.streams.topology.batches import AsyncCalls, OutputBatch, Turn
 from barnabas.streams.topology.config import TaskConfig
 from barnabas.streams.topology.engine.metadata import EXACT, TaskTimes
@@ -33,7 +31,7 @@ from barnabas.streams.topology.errors import (
     StreamsError,
     TopologyError,
     dead_letter_headers,
-    is_exhaustion,
+    fails_any_record,
     log_and_fail,
 )
 from barnabas.streams.topology.graph import Node, ProcessorNode, Step
@@ -404,11 +402,7 @@ class Task:
         setting = f"{stage}_exception_handler"
         reason = f"{type(error).__name__}: {message_of(error)}"
         summary = f"{stage.capitalize()} failed at {context}: {reason}"
-        if (
-            isinstance(error, RegistryUnavailable)
-            or is_exhaustion(error)
-            or is_refused_login(error)
-        ):
+        if fails_any_record(error):
             # The record is not at fault, so it must never be skipped.
             raise RecordError(summary, context) from error
         handler = getattr(self.config, setting)

@@ -37,10 +37,8 @@ from sortedcontainers import SortedList
 from barnabas.context_variables import run_isolated
 from barnabas.records.kernels.json_values import is_plain
 from barnabas.records.record import Headers
-from barnabas.security.errors import is_refused_login
-from barnabas.serialization.registry.schemas import RegistryUnavailable
 from barnabas.streams.topology.batches import OutputBatch
-from barnabas.streams.topology.errors import ProgramError, is_exhaustion
+from barnabas.streams.topology.errors import ProgramError, fails_any_record
 from barnabas.streams.topology.functions import finished
 from barnabas.streams.topology.rows import OFFSET, Change, Entry, Row, Stored
 from barnabas.streams.topology.serdes import INT64, Codec
@@ -329,11 +327,7 @@ class Cache:
         try:
             data = self.values.encode(value)
         except Exception as error:
-            if (
-                isinstance(error, RegistryUnavailable)
-                or is_exhaustion(error)
-                or is_refused_login(error)
-            ):
+            if fails_any_record(error):
                 raise
             finished(f"The function that fills store {self.name!r}", value)
             raise ProgramError(
