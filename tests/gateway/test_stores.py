@@ -113,9 +113,10 @@ def test_a_repeat_gets_the_first_answer_whatever_its_condition(web, store, ann):
 def test_what_fetch_sends_is_checked_if_it_begins_as_json(web, ann):
     headers = {"Content-Type": "text/plain;charset=UTF-8", "If-None-Match": '"9"'}
     bodies = {b'{"cents": -2': 400, b" [object Object]": 400, b"text": 200, rb'["\ud83d"]': 200}
+    bodies |= {b'[{"a": 1},': 400, b"[INFO] up": 200, b"[2027-01-09] up": 200}
     assert {each: web.post(ann, each, headers).status for each in bodies} == bodies
-    assert web.post(ann, rb'"\ud83d"', at(2)).status == 200
-    assert len(web.get(ann).json["events"]) == 3
+    assert web.post(ann, rb'"\ud83d"', at(4)).status == 200
+    assert len(web.get(ann).json["events"]) == 5
 
 
 def test_bytes_are_not_taken_for_a_number(web, store, ann):

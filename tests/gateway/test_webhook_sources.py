@@ -1,7 +1,9 @@
 """A secret that is changed or deleted, in the gateway's file or by `apply`, stops working."""
 
+import asyncio
 import hmac
 from contextlib import contextmanager
+from threading import Event
 
 import msgspec
 import pytest
@@ -11,6 +13,9 @@ from barnabas.operations.apply.application import read_application
 from barnabas.operations.apply.webhooks import Webhook
 from barnabas.sync import Producer
 from tests.gateway.running import gateway
+from tests.support.logins import node
+from tests.support.ports import free_port
+from tests.support.waiting import PATIENCE_S
 
 SECRETS = "first", "second", "third"
 ENTRY = "webhooks:\n  %s: {scheme: github, topic: t, secret: %s}\n"
@@ -85,3 +90,40 @@ def test_another_application_does_not_replace_it(running, deploy, topic, name):
         assert working() == ["first"]
         deploy("second", "bank")
         assert working() == ["first"]
+
+
+def test_a_refused_login_is_not_repeated_while_no_request_comes(monkeypatch):
+    has_ended, start = Event(), webhook_sources.Sources.start
+
+    async def watched(sources):
+        await start(sources)
+        has_ended.set()
+
+    monkeypatch.setattr(webhook_sources.Sources, "start", watched)
+    login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "SCRAM-SHA-512"}
+    login |= {"sasl.username": "nobody", "sasl.password": "wrong"}
+    hook = Webhook("github", "t", "github", (b"s",), application="shop")
+    with (
+        node(free_port(), port := free_port()),
+        gateway(f"127.0.0.1:{port}", login, webhooks=[hook]),
+    ):
+        assert has_ended.wait(PATIENCE_S)
+
+
+def test_an_overdue_read_delays_only_the_requests_that_need_it(monkeypatch):
+    async def run():
+        may_end = asyncio.Event()
+
+        async def read():
+            await may_end.wait()
+
+        reads, long_ms = webhook_sources._Reads(read), 10**9
+        monkeypatch.setattr(webhook_sources, "monotonic_ms", lambda: 0)
+        assert await reads.wait(0)
+        monkeypatch.setattr(webhook_sources, "monotonic_ms", lambda: long_ms)
+        needing = asyncio.create_task(reads.wait(long_ms, is_needed=True))
+        assert "in time" in await asyncio.wait_for(reads.wait(long_ms), PATIENCE_S)
+        may_end.set()
+        assert await needing is None
+
+    asyncio.run(run())

@@ -23,6 +23,7 @@ from barnabas.operations.apply.application import read_application
 from barnabas.operations.exits import Failure
 from barnabas.security.webhook_signatures import SCHEMES, BadSignature, signing_key, verify
 from barnabas.sync import Admin
+from barnabas.testing import Broker
 from barnabas.web.errors import CannotStart
 from tests.gateway.running import gateway, raw_socket, stored
 from tests.interop import outside
@@ -217,6 +218,15 @@ def test_a_large_event_lifts_the_topics_limit_unless_it_has_its_own(broker, hook
         assert (refused.status, "max.message.bytes" in refused.json["message"]) == (413, True)
         assert web.metric("body_bytes") == 0
     assert [each.value == event for each in stored(broker.bootstrap_servers, topic)] == [True]
+
+
+def test_a_large_event_does_not_lift_the_brokers_limit(hooks):
+    event = Random(0).randbytes(20_000)
+    with (
+        Broker({"message.max.bytes": 10_000}) as broker,
+        gateway(broker.bootstrap_servers, webhooks=hooks("github: {$}")) as web,
+    ):
+        assert web.post("/webhooks/github", event, github(event)).status == 413
 
 
 def test_a_sender_is_answered_in_time_and_its_event_is_still_stored(

@@ -35,16 +35,15 @@ from barnabas.wire.events import KEY_BYTES
 CONFLICT: Final = 412
 _JSON_TYPE: Final = re.compile(r".*json.*|application/x-www-form-urlencoded|")
 """A body without a type counts as JSON, and so does one with the type that `curl -d` sends."""
+_BEGINS_AS_JSON: Final = re.compile(rb'\s*(\{|\[\s*[{\["]|\[object )')
+"""It leaves out text such as `[INFO] started`, but not JavaScript's `[object Object]`."""
 _NUMBERS: Final = ("integer", "long", "float", "double")
 
 
 async def read(call: Call) -> Reply:
     """Return a key's events. Raises `Refusal`."""
-    topic, conditions, decoder = (
-        call.parts[0],
-        conditions_of(call.request),
-        call.clients.feeds.decoder,
-    )
+    topic, decoder = call.parts[0], call.clients.feeds.decoder
+    conditions = conditions_of(call.request)
     key, given = _key_and_parameters(call, "after", "limit", "last", "value_format")
     after, limit, last = (_count(given, name) for name in ("after", "limit", "last"))
     form, wait_ms = given.text("value_format", "auto"), limits.STORE_MS - call.request.waited_ms
@@ -103,10 +102,9 @@ async def append(call: Call) -> Reply:
         values, _ = await values_of(request, body, given.text("split"))
         if values in ([], [b""]):
             raise Refusal(400, "The body has no event.")
-        if _JSON_TYPE.fullmatch(request.media_type) or given.text("split") == "array":
-            await body.converted(partial(_check_json, values))
-        elif request.media_type == "text/plain":  # `fetch()` sends a string as that.
-            await body.converted(partial(_check_json, values, (b"{", b"[")))
+        is_json = bool(_JSON_TYPE.fullmatch(request.media_type)) or given.text("split") == "array"
+        if is_json or request.media_type == "text/plain":  # `fetch()` sends a string as that.
+            await body.converted(partial(_check_json, values, is_json))
         # Every event gets its own copy of the headers.
         if (count := len(values) * (1 + len(headers))) > limits.RECORDS:
             raise Refusal(413, f"The append is too large: it has {count:,} events and headers.")
@@ -147,14 +145,11 @@ def _key_and_parameters(call: Call, *known: str) -> tuple[str | bytes, Parameter
     return key, given
 
 
-def _check_json(values: list[bytes], starts: tuple[bytes, ...] = (b"",)) -> None:
-    """Check the values that have one of these starts.
-
-    One broken event would stop every later load of its key, and can't be deleted.
-    """
+def _check_json(values: list[bytes], is_json: bool) -> None:
+    """One broken event would stop every later load of its key, and can't be deleted."""
     for number, value in enumerate(values, 1):
         try:
-            if value.lstrip().startswith(starts):
+            if is_json or _BEGINS_AS_JSON.match(value):
                 # Readers take half a surrogate pair, which JavaScript writes. This parser doesn't.
                 text = re.sub(r"\\u[dD]", r"\\u0", value.decode())
                 msgspec.json.decode(text, type=msgspec.Raw)

@@ -26,7 +26,7 @@ from barnabas.telemetry import get_logger
 
 _FRESH_MS: Final = 1_000
 _KNOWN_WAIT_MS: Final = 2_000
-"""How long a request waits for a read. After that a known webhook is used as it last was."""
+"""While a read has taken longer than this, a known webhook is used as it last was."""
 _log = get_logger("barnabas.gateway")
 
 
@@ -35,13 +35,14 @@ class _Reads:
 
     def __init__(self, read: Callable[[], Coroutine[Any, Any, str | None]]) -> None:
         self.tasks: list[asyncio.Task[str | None]] = []
-        self._read, self._ended_ms = read, 0
+        self._read, self._began_ms, self._ended_ms = read, 0, 0
 
-    async def wait(self, wait_ms: int) -> str | None:
-        """Return why the read has failed, or None."""
+    async def wait(self, wait_ms: int, *, is_needed: bool = False) -> str | None:
+        """Return why the read failed, or None. Unless it `is_needed`, its age counts as waiting."""
         if not self.tasks or (self.tasks[0].done() and monotonic_ms() - self._ended_ms > _FRESH_MS):
-            self.tasks = [asyncio.create_task(self._run())]
-        done, _ = await asyncio.wait(self.tasks, timeout=wait_ms / 1000)
+            self.tasks, self._began_ms = [asyncio.create_task(self._run())], monotonic_ms()
+        wait_ms -= 0 if is_needed else monotonic_ms() - self._began_ms
+        done, _ = await asyncio.wait(self.tasks, timeout=max(0, wait_ms) / 1000)
         return done.pop().result() if done else "The cluster did not answer in time."
 
     async def _run(self) -> str | None:
@@ -65,10 +66,10 @@ class Sources:
         self._file, self._topic = _Reads(self._read_file), _Reads(self._read_topic)
 
     async def start(self) -> None:
-        """Learn what is deployed now, so that later changes are recognised. It retries until it has."""
+        """Learn what is deployed now, so that later changes are recognised. A refused login ends it."""
         await self._file.wait(_KNOWN_WAIT_MS)
         is_named = any(each.application for each in self.own.values())
-        while is_named and await self._topic.wait(_KNOWN_WAIT_MS):
+        while is_named and await self._topic.wait(_KNOWN_WAIT_MS) and not self._cluster.refusal:
             await self._cluster.ports.clock.sleep(_FRESH_MS)
 
     async def close(self) -> None:
@@ -83,7 +84,7 @@ class Sources:
             return own
         is_known = own or name in (self.deployed or ())
         left_ms = wait_ms - (monotonic_ms() - began_ms)
-        problem = await self._topic.wait(known_ms if is_known else left_ms)
+        problem = await self._topic.wait(known_ms if is_known else left_ms, is_needed=not is_known)
         if own and (name, own.signing_keys) not in self._outdated:
             return own
         if hook := (self.deployed or {}).get(name):

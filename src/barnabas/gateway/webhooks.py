@@ -20,13 +20,7 @@ from urllib.parse import parse_qsl
 import msgspec
 
 from barnabas.client.admin.api import Admin
-from barnabas.client.admin.configs import (
-    AlterOp,
-    ConfigChange,
-    ConfigResource,
-    ConfigSource,
-    ResourceType,
-)
+from barnabas.client.admin.configs import AlterOp, ConfigChange, ConfigResource, ResourceType
 from barnabas.client.cluster import Cluster
 from barnabas.gateway import limits
 from barnabas.gateway.bodies import Body
@@ -200,11 +194,11 @@ class Webhooks:
 
 
 async def _lift_limit(admin: Admin, topic: str) -> bool:
-    """Let a topic take the largest events, unless it has a limit of its own. Return whether it does."""
+    """Let a topic take the largest events, unless a limit is set. Return whether it takes them."""
     resource, name = ConfigResource(ResourceType.TOPIC, topic), "max.message.bytes"
     with suppress(*CLIENT_ERRORS):  # The login may lack the rights.
         entry = (await admin.describe_configs([resource]))[resource][name]
-        if entry.source is ConfigSource.DYNAMIC_TOPIC_CONFIG:
+        if not entry.is_default:
             return entry.value == str(MAX_MESSAGE_BYTES)
         change = ConfigChange(name, AlterOp.SET, str(MAX_MESSAGE_BYTES))
         await admin.incremental_alter_configs({resource: [change]})

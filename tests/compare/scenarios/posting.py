@@ -56,6 +56,7 @@ APPENDS = {
     "stale": ("ann", b"2", {"If-Match": '"0"'}),
     "weak": ("ann", b"2", {"If-Match": 'W/"1"'}),
     "text": ("ann", b"text", {"If-Match": "2", "Content-Type": "text/plain"}),
+    "log line": ("log", b"[INFO] up", {"If-Match": "0", "Content-Type": "text/plain"}),
     "no condition": ("ann", b"4", {}),
     "new key with slashes": ("a%2F.%2Fb..", b"1", {"If-None-Match": "*"}),
     "read": ("ann", None, {}),

@@ -113,7 +113,7 @@ class TopicOperations:
     async def stores(self, _: Search) -> object:
         """List the event stores among the topics whose configs the user may see."""
         admin = self._monitor.admin
-        call = admin.describe_topics(list(self._monitor.topics), include_authorized_operations=True)
+        call = admin.describe_topics(await admin.list_topics(), include_authorized_operations=True)
         topics = [
             ConfigResource(ResourceType.TOPIC, name)
             for name, each in (await partial_results(call)).items()

@@ -13,7 +13,6 @@ import { produce } from "./produce.js";
 import { recordsTab } from "./records.js";
 
 const HEALTH = [["Healthy", "good"], ["Under-replicated", "warn"], ["Offline", "bad"]];
-const STORES_EVERY_MS = 10_000;
 const TABS = [["", "Records", recordsTab, "needs-records"], ["partitions", "Partitions", partitionsTab], ["groups", "Groups", groupsTab], ["configuration", "Configuration", (name) => configsTab("topic", name), "needs-topic_configs"], ["history", "History", historyTab, "needs-records of-store"]];
 
 export function topicsPage({ name, tab, query }) {
@@ -62,7 +61,9 @@ function summary(name) {
 function listPage() {
   const search = searchBox("Filter topics", () => body.reload());
   const internal = h("input", { type: "checkbox", onchange: () => body.reload() });
-  let [stores, askedAt] = [new Set(), -Infinity];
+  let stores = new Set();
+  // This reads the configs of every topic, so the list neither waits for it nor repeats it.
+  api("stores").then((names) => (stores = new Set(names)), () => {});
   const columns = [
     ["Name", (topic) => [link("topics", topic.name), stores.has(topic.name) && [" ", badge("Event store", "")]], "", (topic) => topic.name],
     ["State", (topic) => badge(...HEALTH[topic.severity]), "", (topic) => -topic.severity],
@@ -74,11 +75,6 @@ function listPage() {
   ];
   const tiered = [...columns.slice(0, -2), ["Local size", ...columns.at(-2).slice(1)], ["Remote size", (topic) => bytes(topic.remote_size), "number", (topic) => topic.remote_size], columns.at(-1)];
   const body = live(async () => {
-    // This reads the configs of every topic, so the list neither waits for it nor repeats it often.
-    if (performance.now() - askedAt > STORES_EVERY_MS) {
-      askedAt = performance.now();
-      api("stores").then((names) => (stores = new Set(names)), () => {});
-    }
     const topics = (await api("topics")).filter((topic) => contains(topic.name, search) && (internal.checked || !topic.internal));
     return card(null, table(topics.some((topic) => topic.remote_size) ? tiered : columns, topics, { none: await noneVisible("topic") }));
   });
