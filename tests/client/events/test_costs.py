@@ -54,6 +54,26 @@ def test_one_key_of_wide_appends_is_read_alone(width, cold_rate, exchanges, monk
 
 
 @pytest.mark.parametrize("count", [100, 1_000])
+def test_adjacent_events_share_their_reads_of_the_disk(count, monkeypatch):
+    reads, window_at = [], reading.RecordReader._window_at
+
+    def noted(reader, place):
+        reads.append(place)
+        return window_at(reader, place)
+
+    async def scenario(s, store):
+        values = [b"%d" % n for n in range(count)]
+        await store.append("k", values, expected=0)
+        await s.sleep(60_000)
+        s.node.host.disk.faults.cold_rate = 1
+        monkeypatch.setattr(reading.RecordReader, "_window_at", noted)
+        assert [event.value for event in await store.read("k")] == values
+        assert 1 <= len(reads) <= count // 100
+
+    with_store(scenario)
+
+
+@pytest.mark.parametrize("count", [100, 1_000])
 def test_reads_at_once_are_each_sent_about_twice(count, exchanges, monkeypatch):
     monkeypatch.setattr(serving, "RESPONSE_EVENTS", 5)
 

@@ -23,6 +23,8 @@ if TYPE_CHECKING:
 
 #: A larger batch, or a compressed one, is unpacked on the executor.
 _INLINE_BYTES: Final = 64 * 1024
+#: The least that is read on the executor, so that adjacent records share the job.
+_WINDOW_BYTES: Final = 32 * 1024
 
 
 class RecordReader:
@@ -30,10 +32,13 @@ class RecordReader:
 
     def __init__(self, partition: EventPartition) -> None:
         self._partition, self._log = partition, partition.hosted.log
+        self._executor = partition.node.executor
         self._file: File | None = None
         #: The offsets that are read from `_file`.
         self._start = self._end = 0
         self._batch: Unpacked | None = None
+        #: The last bytes that were read from the tail or the disk, and their position.
+        self._window, self._position = b"", 0
 
     def forget(self) -> None:
         """Look the file up again, because the pool may have closed it."""
@@ -56,8 +61,11 @@ class RecordReader:
         """The record at `place`, if the broker's memory or the page cache has it intact."""
         shared, topic_id = self._partition.shared, self._partition.hosted.topic_id
         record = shared.records.get((topic_id, place))
-        if record is None and place.size and (file := self._segment(place.offset)):
-            record = file.pread_nowait(place.size, place.position)
+        if record is None and place.size:
+            at = place.position - self._position
+            record = self._window[at : at + place.size] if at >= 0 else None
+            if not record and (file := self._segment(place.offset)):
+                record = file.pread_nowait(place.size, place.position)
             if not record or crc32c(record) != place.crc:
                 return None
             shared.keep(topic_id, place, record)
@@ -66,9 +74,12 @@ class RecordReader:
     async def read(self, place: Place) -> tuple[bytes, int]:
         """The record at `place`, and its timestamp. Raises `LogDamaged`, `KafkaError` or `OSError`."""
         try:
-            if place.size and crc32c(record := await self._bytes_at(place)) == place.crc:
-                return record, place.timestamp
             if not self.has_unpacked(place.offset):
+                if place.size:
+                    self._position, self._window = await self._window_at(place)
+                    self.forget()
+                    if record := self.cached(place):
+                        return record, place.timestamp
                 self._batch = await self._unpack(place.offset)
         finally:
             self.forget()
@@ -84,14 +95,14 @@ class RecordReader:
         header = None if self._batch is None else self._batch.header
         return header is not None and header.base_offset <= offset < header.next_offset
 
-    async def _bytes_at(self, place: Place) -> bytes:
+    async def _window_at(self, place: Place) -> tuple[int, bytes]:
         self.forget()
         if (file := self._segment(place.offset)) is None:
             found = await self._partition.read(place.offset, 1, self._log.written_offset)
-            return found.data[(start := place.position - found.position) : start + place.size]
-        read = partial(self._log.pool.pin(file.path).pread, place.size, place.position)
+            return found.position, found.data
+        pread, size = self._log.pool.pin(file.path).pread, max(place.size, _WINDOW_BYTES)
         try:
-            return await self._partition.node.executor.run(read)
+            return place.position, await self._executor.run(partial(pread, size, place.position))
         finally:
             self._log.pool.unpin([file.path])
 
@@ -102,5 +113,5 @@ class RecordReader:
             for _, header in iter_batches(data):
                 unpack = partial(Unpacked, data, 0, header, partition.inflate_limit)
                 is_slow = header.codec or header.size > _INLINE_BYTES
-                return await partition.node.executor.run(unpack) if is_slow else unpack()
+                return await self._executor.run(unpack) if is_slow else unpack()
         return None
