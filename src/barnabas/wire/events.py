@@ -66,7 +66,6 @@ _V1: Final = (1, NEVER)
 class Check(IntEnum):
     """What a broker asks of a partition's leader before the topic becomes a store."""
 
-    NONE = 0
     WHOLE = 1
     """The log must begin at offset 0."""
     EMPTY = 2
@@ -196,8 +195,7 @@ class AppendResult(Message):
     with this id, and `versions` their last version, or 0 if there are more or fewer of them than the
     change has. `differs` says that some are not the change's own, byte for byte.
 
-    Version 0 has no result for a repeat. It gets the first result if that is what it expects.
-    Otherwise it gets a conflict, or DUPLICATE_RESOURCE if the versions match.
+    In version 0 a repeat gets a conflict, or DUPLICATE_RESOURCE if the versions match.
 
     An error means that this attempt stored nothing. The codes are those with which Produce refuses
     a batch, such as MESSAGE_TOO_LARGE, INVALID_RECORD for a value that breaks the topic's schema,

@@ -23,6 +23,7 @@ from barnabas.serialization import (
     SerializationError,
 )
 from barnabas.testing import Broker
+from barnabas.wire.events import EventsRequest
 from tests.support import logins, ports
 
 _numbers = count()
@@ -337,7 +338,7 @@ def test_a_forked_process_must_open_its_own_store(store):
     assert store.append("k", [b"parent"], expected=0).version == 1
 
 
-def test_a_user_is_told_which_right_is_missing():
+def test_a_user_is_told_which_right_is_missing(monkeypatch):
     port, sasl_port = ports.free_port(), ports.free_port()
 
     def login(user):
@@ -377,3 +378,6 @@ def test_a_user_is_told_which_right_is_missing():
             first = store.append("salted", [b"a"], expected=0, id="first")
             assert store.append("salted", [b"a"], expected=1, id="first") == first
         asyncio.run(mixed_calls())
+        monkeypatch.setattr(EventsRequest, "VERSIONS", (0, 0))  # as with a leader of release 0.7
+        with sync.EventStore("s", login("writer")) as store:
+            assert store.append("k", [b"b"], expected=1, id="second").version == 2

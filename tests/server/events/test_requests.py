@@ -145,8 +145,8 @@ def test_version_0_never_stores_an_id_twice_or_reports_a_wrong_version():
 
         await create(s)
         await put(s, b"k", 0, b"first")
-        assert await old(1, b"x") == await old(1, b"x") == (0, 1, [])
-        assert await old(1, b"y") == await old(0, b"x") == (0, -1, [2])
+        assert await old(1, b"x") == (0, 1, [])
+        assert await old(1, b"x") == await old(1, b"y") == await old(0, b"x") == (0, -1, [2])
         assert await old(2, b"x") == (ErrorCode.DUPLICATE_RESOURCE, -1, [])
         assert await s.values("t") == [b"first", b"x"]
 

@@ -52,8 +52,7 @@ class Call:
         self.unanswered = self.failures = 0
         self.may_arrive = False
         """Whether an attempt got no response at all, so that a broker may yet execute it."""
-        self.api_version = 0
-        """That of the last attempt."""
+        self.api_version = 0  # of the last attempt
         self.needs_ids = False
         """Whether only a leader that knows ids may get it. With another, the result is None."""
         self.error: Exception | None = None

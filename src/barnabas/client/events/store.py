@@ -2,7 +2,7 @@
 
 The leader recognises an append's id, so an attempt can simply be sent again. A leader of release 0.7
 does not. There the client reads the key and looks for the id itself: before an append with the
-caller's id, and after a conflict that an earlier attempt may have caused.
+caller's id, if the user may read, and after a conflict that an earlier attempt may have caused.
 """
 
 from collections.abc import AsyncIterator, Iterable
@@ -149,8 +149,12 @@ class RawStore:
             while (result := await self._appends[partition].run(call, deadline_ms)) is None:
                 # If the append then succeeds, these were all the events of its keys.
                 before = [Slice(1, change.expected) for change in changes]
-                if outcome := await self._find(changes, before, id, deadline_ms):
-                    return outcome
+                try:
+                    if outcome := await self._find(changes, before, id, deadline_ms):
+                        return outcome
+                except KafkaError as error:
+                    if not is_denial(error):
+                        raise
                 call.needs_ids = False
         except (KafkaError, ClientError) as error:
             if call.unanswered:

@@ -6,8 +6,6 @@ ends. It remembers the highest offset that an append's result rests on, and wait
 
 import asyncio
 from collections.abc import Awaitable
-from itertools import accumulate
-from operator import add
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from barnabas.records.builder import build_batch
@@ -104,7 +102,7 @@ class Serving:
                 places = await self._places(read.key, first, last) or [NO_EVENT]
                 await self._fetch(places, first, result)
             except LogDamaged as error:
-                result = self._damage(ReadResult, error)
+                result = ReadResult(error.code, self._describe(error))
         result.version = head.version
         return result
 
@@ -128,29 +126,33 @@ class Serving:
         result.records = b"".join(records)
         result.crc = crc32c(result.records)
 
-    def _damage[R: (ReadResult, AppendResult)](self, kind: type[R], error: LogDamaged) -> R:
-        return kind(error.code, f"{self.hosted.topic}-{self.hosted.index}: {error.message}")
+    def _describe(self, error: LogDamaged) -> str:
+        return f"{self.hosted.topic}-{self.hosted.index}: {error.message}"
 
     async def append(
-        self, append: Append, batch: ProducedBatch, appending: Appending, now_ms: int
+        self, append: Append, batch: ProducedBatch, appending: Appending, now_ms: int, version: int
     ) -> AppendResult | None:
         """Store the checked `batch` of `append` if its keys have the expected versions.
 
         Returns None if one of them has its id already. The result is then that of `repeat`.
+        The API's `version` 0 has no such result, and its clients look for the id after a conflict.
         """
         hosted, keys = self.hosted, [change.key for change in append.changes]
         ids = (id_name(key, append.id) for key in keys)
         heads = await self._heads([*keys, *ids], committed=False)
         versions = [head.version for head in heads[: len(keys)]]
-        if (earlier := max(head.offset for head in heads[len(keys) :])) >= 0:
+        earlier = max(head.offset for head in heads[len(keys) :])
+        if earlier >= 0 and version:
             self._rests_on = max(self._rests_on, earlier)
             return None
-        if batch.refusal is None:
-            if versions != [change.expected for change in append.changes]:
-                self._rests_on = max(self._rests_on, *(head.offset for head in heads))
+        is_conflict = versions != [change.expected for change in append.changes]
+        if earlier >= 0 or (is_conflict and batch.refusal is None):
+            self._rests_on = max(self._rests_on, *(head.offset for head in heads))
+            if is_conflict:
                 return AppendResult(versions=versions)
-            if not appending.refuses_for_replicas(hosted, batch, ACKS_ALL):
-                appending.append_checked(hosted, batch, now_ms)
+            return AppendResult(ErrorCode.DUPLICATE_RESOURCE, "The key has this id already.")
+        if not (batch.refusal or appending.refuses_for_replicas(hosted, batch, ACKS_ALL)):
+            appending.append_checked(hosted, batch, now_ms)
         if batch.refusal is not None:
             hosted.counters.produces += 1
             hosted.counters.failed_produces += 1
@@ -177,7 +179,7 @@ class Serving:
         if not self._committed.done():
             self._committed.set_result(error)
 
-    async def repeat(self, append: Append, api_version: int) -> AppendResult:
+    async def repeat(self, append: Append) -> AppendResult:
         """The result for an append whose id is stored already. Call it after `commit`."""
         result = AppendResult()
         try:
@@ -191,11 +193,8 @@ class Serving:
                 result.offsets.append(first.offset)
                 result.differs |= not (is_whole and all(same))
         except LogDamaged as error:
-            return self._damage(AppendResult, error)
-        if api_version:
-            return result
-        heads = await self._heads([change.key for change in append.changes], committed=True)
-        return _for_version_0(append, result, [head.version for head in heads])
+            return AppendResult(error.code, self._describe(error))
+        return result
 
     async def _compare(self, change: Change, id: bytes, offset: int) -> list[bool]:
         """Whether each event of the append at `offset` is the same as that of `change`.
@@ -216,19 +215,6 @@ class Serving:
             own = [Header(*each) for each in headers if each[0] not in STORE_HEADERS]
             same.append(event == NewEvent(value, own))
         return same
-
-
-def _for_version_0(append: Append, repeat: AppendResult, actual: list[int]) -> AppendResult:
-    """The result of a repeat for a client of 0.7, which works out a success's versions itself."""
-    counts = [len(change.events) for change in append.changes]
-    expected = [change.expected for change in append.changes]
-    is_expected = repeat.versions == list(map(add, expected, counts))
-    is_in_order = repeat.offsets == list(accumulate(counts[:-1], initial=repeat.offsets[0]))
-    if is_expected and is_in_order and not repeat.differs:
-        return AppendResult(offset=repeat.offsets[0])
-    if actual != expected:
-        return AppendResult(versions=actual)
-    return AppendResult(ErrorCode.DUPLICATE_RESOURCE, "The key has an append with this id already.")
 
 
 def pack_for_version_0(result: ReadResult) -> None:

@@ -158,10 +158,11 @@ async def _serve(
     async for append in each(message.appends, at_once=4):
         now_ms = broker.checked_clock.wall_ms()
         batch = await _checked_batch(broker, request, hosted, append, now_ms)
-        decided.append((append, await serving.append(append, batch, broker.appending, now_ms)))
+        outcome = await serving.append(append, batch, broker.appending, now_ms, version)
+        decided.append((append, outcome))
     await serving.commit()
     async for append, outcome in each(decided):
-        response.appends.append(outcome or await serving.repeat(append, version))
+        response.appends.append(outcome or await serving.repeat(append))
 
 
 async def _checked_batch(
