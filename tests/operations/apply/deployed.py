@@ -40,7 +40,9 @@ def with_scram(server, folder):
     """Yields the administrator's settings for "barnabas" or "kafka", with SCRAM and ACLs."""
     broker = Broker(SECURED) if server == "barnabas" else kafka_alone(folder / "kafka")
     if server == "kafka":
-        broker.settings |= SECURED
+        # Kafka takes long to create the 50 partitions of each.
+        internal = ("offsets.topic", "transaction.state.log", "share.coordinator.state.topic")
+        broker.settings |= SECURED | {f"{each}.num.partitions": "1" for each in internal}
     with broker:
         yield {
             "bootstrap.servers": broker.bootstrap_servers,
