@@ -363,12 +363,6 @@ def try_each_others_things(week):
     return sold
 
 
-def replace_leaked_passwords(week):
-    logins = [*week.file["programs"], "connector.tickets"]
-    week.cinema.deploy(week.file, "--retire", *(f"--new-password={each}" for each in logins))
-    week.flow()
-
-
 def count_everything(week, sold):
     week.payments.stop()
     week.flow(0)
@@ -395,5 +389,4 @@ def test_nothing_is_lost_and_no_application_changes_the_other(week):
     retry_a_failed_job(week)
     watch_a_queue_without_workers(week)
     sold = try_each_others_things(week)
-    replace_leaked_passwords(week)
     count_everything(week, sold)
