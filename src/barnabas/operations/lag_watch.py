@@ -183,7 +183,8 @@ class LagWatch:
 def _of_queue(lag: Lag, topics: Mapping[str, QueueJobs], group: GroupDescription) -> Diagnosis:
     """Explain a share group's lag by the states of its jobs, which needs no watching."""
     every = topics.values()
-    ready, running, delayed = (sum(each[n] or 0 for each in every) for n in range(3))
+    ready, running = sum(e.ready or 0 for e in every), sum(e.running or 0 for e in every)
+    delayed = sum(each.delayed or 0 for each in every)
     waits = [e.oldest_seconds if e.ready is None else e.waiting_seconds for e in every]
     seconds = max((each for each in waits if each is not None), default=None)
     reasons = {}

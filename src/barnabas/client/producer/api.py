@@ -268,7 +268,7 @@ class Producer(ProducerBase[K, V]):
         if delivery is None:
             raise BufferFull(
                 "buffer.memory is used up: await room() before more is sent, or use send_many"
-            ) from self._cluster and self._cluster.refusal
+            ) from (None if self._cluster is None else self._cluster.refusal)
         return delivery
 
     async def room(self) -> None:

@@ -810,7 +810,7 @@ class ShareEngine:
         topic = self._cluster.metadata.names.get(topic_id)
         what = f"{topic}-{part.partition_index}: {part.error_message or 'no records'}"
         error = broker_error(part.error_code, what, "Read")
-        if is_denial(error) and self.sources.retries.pop(topic or "", None):
+        if is_denial(error) and self.sources.retries.pop(topic or "", ""):
             _log.warning("this worker gets no retried jobs: %s", error)
         return [] if self.sources.rest(partition) else [error]
 

@@ -378,7 +378,7 @@ class SourceTask:
         if topic not in self._topics:
             self._prepare(topic)
 
-        async def look_up() -> object:
+        async def look_up(topic: str) -> object:
             text = f"The task waits for the topic {topic!r}, which may not exist."
             show = partial(self._runner.set_state, RUNNING, text)
             timer = asyncio.get_running_loop().call_later(_LOOK_UP_SECONDS, show)
@@ -388,7 +388,7 @@ class SourceTask:
                 timer.cancel()
 
         try:
-            if self._call(look_up, until=self._runner.stopping) is None:
+            if self._call(look_up, topic, until=self._runner.stopping) is None:
                 raise RetriableError(f"the task was stopped while it waited for the topic {topic}")
         except (ClientError, KafkaError) as error:
             if not _is_records_fault(error):

@@ -50,7 +50,7 @@ def find_target(
     return target
 
 
-def completed(config: Mapping[str, Any] | None, options: Mapping[str, Any] | None = None) -> Any:
+def completed(config: object, options: Mapping[str, Any] | None = None) -> Any:
     """Return a constructor's `config`, with what its target adds. Raises `ValueError`.
 
     `options` are the constructor's keywords. A `config` of a wrong type is left to the parser.

@@ -133,9 +133,10 @@ def unless(code: ErrorCode) -> Iterator[None]:
 
 async def visible_acls(admin: Admin) -> list[AclBinding]:
     """The ACLs, or none if the cluster has no authorizer or the caller may not see them."""
+    found: list[AclBinding] = []
     with unless(ErrorCode.SECURITY_DISABLED), unless(ErrorCode.CLUSTER_AUTHORIZATION_FAILED):
-        return await admin.describe_acls()
-    return []
+        found = await admin.describe_acls()
+    return found
 
 
 async def _other_resources(admin: Admin, sections: Collection[str]) -> list[ConfigResource]:

@@ -131,7 +131,7 @@ class Backlog:
         now, runs, first = self._now(), partition.runs, hosted.log.earliest_offset
         is_committed, end = partition.settings.committed_only, hosted.replica.high_watermark
         upper = hosted.last_stable_offset if is_committed else end
-        spans, busy = [_Span(max(first, partition.end), upper, 0)], []
+        spans, busy = [_Span(max(first, partition.end), upper, 0)], list[_Span]()
         for run in (*runs.ready, *runs.delayed):
             span = _Span(max(first, run.first), run.last + 1, min(run.due_ms, now.wall))
             if span.first < span.end:
