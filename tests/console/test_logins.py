@@ -290,8 +290,9 @@ def test_cached_records_go_with_the_last_acl(site):
 def of_a_failed_sink(site, monkeypatch, user, operation, metrics=None):
     """Run an operation against a worker that tracks no topics. Like Java's, it may have no metrics."""
     config = {"topics": "orders, pay.dlq", "consumer.override.group.id": "billing"}
-    tasks = [{"id": 0, "trace": "Key (salary)=(991) already exists"}, {"id": 1}]
-    status = {"type": "sink", "connector": {}, "tasks": tasks}
+    failed = {"id": 0, "state": "FAILED", "trace": "Key (salary)=(991) already exists"}
+    tasks = [failed, {"id": 1, "state": "RUNNING"}]
+    status = {"type": "sink", "connector": {"state": "RUNNING"}, "tasks": tasks}
     routes = {
         "/connectors?expand=status&expand=info": {"c": {"status": status, "info": {"config": {}}}},
         "/connectors/c/config": config,
