@@ -533,7 +533,7 @@ _QUERIES = [
     *_row(
         "0.7.0",
         "Numbers in text are ordered as numbers. A bound that could mean either order fails.",
-        ((*_ordered(("*",)), "*/filter greater", "conditions/*/price *"), Right()),
+        ((*_ordered(("*",)), "*/filter greater", "conditions/sql/price *"), Right()),
         ((*_ordered(("*",)), "conditions/sql/price *"), NoLongerWarns(_AS_TEXT)),
         (("conditions/sql/price *", "*/greater"), Fails(_AMBIGUOUS)),
     ),

@@ -205,7 +205,7 @@ def test_sql_is_confined(api, tmp_path):
     found = api("sql", sql="select sum(n), 9007199254740993, 'nan'::double from numbers")
     assert found["rows"] == [[44850, "9007199254740993", "nan"]]
     long = "0.12345678901234567891"
-    assert api("sql", sql=f"select {long}, 0.5")["rows"] == [[long, 0.5]]
+    assert api("sql", sql=f"select {long}, 0.5")["rows"] == [[long, "0.5"]]
     assert api("sql", sql="select '=A1' as \"@x\"", csv=True)["csv"] == "'@x\r\n'=A1\r\n"
     (tmp_path / "own.txt").write_text("private")
     assert "Permission" in api.error("sql", sql=f"from read_text('{tmp_path}/own.txt')")

@@ -1,6 +1,7 @@
 """The console's filter selects the records that the same condition selects in SQL."""
 
 import json
+import re
 from random import Random
 
 import pytest
@@ -26,12 +27,23 @@ def test_a_filter_selects_what_sql_selects(seed):
         send(broker, "t", values)
         for text, sql in (condition(draw) for _ in range(60)):
             zone = draw.choice(["UTC", "Asia/Tokyo"])
+            # SQL refuses a quoted bound that could mean either order. The filter takes it as text.
+            condition_sql = re.sub(r"price(?= [<>]=? ')", "price::text", sql)
             expected = rows(
-                session, f"select _offset from t where {sql} order by 1", time_zone=zone
+                session, f"select _offset from t where {condition_sql} order by 1", time_zone=zone
             )
             holds = Filter(text, zone).holds
             found = [{"_offset": at} for at, value in enumerate(values) if holds(json.dumps(value))]
             assert found == expected, (text, zone)
+
+
+def test_a_quoted_bound_orders_digits_as_text_and_a_bare_one_as_numbers():
+    def selected(text):
+        codes = ["94", "94105", "95014", "100"]
+        return [each for each in codes if Filter(text).holds(json.dumps({"zip": each}))]
+
+    assert selected('zip >= "94" and zip < "95"') == ["94", "94105"]
+    assert selected("zip >= 95 and zip < 1000") == ["100"]
 
 
 def matches(records, **request):

@@ -2,7 +2,7 @@
 
 It selects the records that the same condition selects in SQL (`rows/comparisons.py`). So a missing
 field is null, and only `= null` matches null. Where SQL would fail, as for a word against a number,
-only `!=` holds, and the page warns.
+only `!=` holds, and the page warns. The filter has no `::text`, so quotes around a number mean that.
 """
 
 import operator
@@ -17,7 +17,7 @@ from typing import Any, Final, NamedTuple
 from barnabas.client.positions import time_zone
 from barnabas.console.errors import ConsoleError
 from barnabas.console.fields import Fields, members, unquoted
-from barnabas.rows.comparisons import CODE, COMPACT_TIME, NUMBER, instant_ns
+from barnabas.rows.comparisons import NUMBER, instant_ns
 
 _TESTS: Final[dict[str, Callable[[Any, Any], bool]]] = {
     **dict.fromkeys(("=", "==", "contains"), operator.eq),
@@ -27,7 +27,6 @@ _TESTS: Final[dict[str, Callable[[Any, Any], bool]]] = {
     ">": operator.gt,
     ">=": operator.ge,
 }
-_ORDERS: Final = ("<", "<=", ">", ">=")
 _CONDITION: Final = (
     r"""([^=!<>]+?)(==?|!=|<>|<=?|>=?|\scontains(?=\s))\s*("[^"]*"|'[^']*'|[^\s=<>"'{0}]+)"""
     r"(?=\s+(?:and|or)[\s(]|\s*(?:\Z{1}))"
@@ -90,9 +89,6 @@ class _Condition(NamedTuple):
             return self.text in (members(found) if found.startswith("{") else text)
         if self.number is not None and (number := _number(text)) is not None:
             is_numeric = not is_text or (not self.is_quoted and _PLAIN_NUMBER.fullmatch(self.text))
-            is_time = re.fullmatch(COMPACT_TIME, text) and re.match(r"(19|20)\d\d", self.text)
-            is_code = is_time or re.match(CODE, text) or re.match(CODE, self.text)
-            is_numeric = is_numeric or (self.sign in _ORDERS and not is_code)
             return test(number, self.number) if is_numeric else test(text, self.text)
         if self.instant is not None and (instant := instant_ns(text, self.zone)) is not None:
             return test(instant, self.instant)
@@ -156,7 +152,7 @@ class Filter:
             raise self._error()
         path, sign, value = (each.strip() for each in match.groups())
         is_odd = _LIKE_A_NUMBER.fullmatch(value) and not _PLAIN_NUMBER.fullmatch(value)
-        if is_odd and sign in _ORDERS:
+        if is_odd and sign in ("<", "<=", ">", ">="):
             raise ConsoleError(f'Write a number like 1000 or 0.5, or "{value}" to compare text.')
         self.paths.append(path)
         text = value[1:-1] if (is_quoted := value[0] in "\"'") else value

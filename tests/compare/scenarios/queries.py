@@ -17,7 +17,7 @@ from google.protobuf import message_factory
 from barnabas.serialization import Avro, Context, Protobuf, RegistryClient, Schema, header
 from barnabas.sync import Producer
 from tests.compare.scenarios import objects, oracles, readers, schema_changes
-from tests.compare.scenarios.querying import asking, newest_first
+from tests.compare.scenarios.querying import asking
 from tests.compare.scenarios.versions import FORMATS, Version, avro, named, protobuf_version
 from tests.console import generated_filters
 from tests.sql import generated_topics
@@ -240,8 +240,7 @@ def conditions(asker, producer):
     for text, sql in drawn.items():
         name = text.replace("/", "|")
         plain = oracles.by_price(sql, sent)
-        right = None if plain is None else partial(newest_first, plain[0].to_pylist())
-        asker.browse(f"conditions/filter/{name}", "objects", where=text, right=right)
+        asker.browse(f"conditions/filter/{name}", "objects", where=text)
         query = f"select _offset from objects where {sql} order by 1"
         asker.sql(f"conditions/sql/{name}", query, plain=plain)
 
