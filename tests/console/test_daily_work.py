@@ -218,7 +218,7 @@ def test_the_sql_page_reads_the_columns_of_a_topic_when_it_is_opened(page):
     page.first("[aria-label='Filter topics']").send_keys("NOTES")
     eventually(lambda: page.text("summary") == "notes")
     page.press("summary")
-    page.shows("not JSON", ".catalog")
+    page.shows("1 record without fields", ".catalog")
     page.choose("[name=value_format]", "text")
     page.shows("value\nVARCHAR", ".catalog")
 

@@ -231,7 +231,9 @@ def run_case(seen, chance, db, node, name, holder, runner):
     with seen.logged(label), seen.attempt(label):
         run(node, name, jobs.awaiting if is_async else jobs.blocking, concurrency)
     rows = {n for (n,) in db.run(f"SELECT n FROM done WHERE name = '{name}'")}
-    seen.result(f"{label}/all other jobs succeed", jobs.done == set(range(JOBS)) - failing)
+    # Once a pool has run dry, which "other errors" records, the garbage collector decides this.
+    if "TimeoutError" not in jobs.errors:
+        seen.result(f"{label}/all other jobs succeed", jobs.done == set(range(JOBS)) - failing)
     seen.result(f"{label}/a finished job has lost its row", bool(jobs.done - rows))
     seen.result(f"{label}/a failed job has left a row", bool(rows - jobs.done))
     seen.result(f"{label}/other errors", sorted(jobs.errors - {"Reject", "ValueError"}))
