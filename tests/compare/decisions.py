@@ -342,6 +342,7 @@ _FILES = [
     ),
 ]
 
+_BACKUP_KEY = "--secrets-key-file /etc/barnabas/backup/key --without-logins"
 _NODES = [
     *_row(
         "0.7.0",
@@ -362,6 +363,15 @@ _NODES = [
         "0.7.0",
         "A resting group keeps its place for as long as the record exists.",
         (("kept/a group's place",), Right()),
+    ),
+    *_row(
+        "0.7.0",
+        "The backups of `cluster init` have a key, without which they would lack the connectors.",
+        (("files/backup.key", "files/machines/d/backup/key"), Is(["backup.key"])),
+        (
+            ("files/machines/d/systemd/barnabas-backup.service",),
+            _replaced(("create ${LOCATION}", f"create ${{LOCATION}} {_BACKUP_KEY}")),
+        ),
     ),
 ]
 

@@ -25,7 +25,8 @@ def services_files(seen):
     for words in ("a b c", "d --controller", "--remove a"):
         init = [*BARNABAS, "cluster", "init", "prod", *words.split()]
         seen.result(words, subprocess.run(init, capture_output=True, text=True, check=True).stdout)
-    passwords = {path.read_text().strip(): path.name for path in Path("prod/passwords").iterdir()}
+    secrets = (*Path("prod/passwords").iterdir(), *Path("prod").glob("backup.key"))
+    passwords = {path.read_text().strip(): path.name for path in secrets}
     secret, home = re.compile("|".join(map(re.escape, passwords))), Path("prod")
     found = (each for each in (*home.glob("*"), *home.glob("machines/d/**/*")) if each.is_file())
     for file in {*(each.relative_to(home).as_posix() for each in found), *GATEWAY}:
