@@ -135,7 +135,7 @@ async def visible_acls(admin: Admin) -> list[AclBinding]:
     """The ACLs, or none if the cluster has no authorizer or the caller may not see them."""
     found: list[AclBinding] = []
     with unless(ErrorCode.SECURITY_DISABLED), unless(ErrorCode.CLUSTER_AUTHORIZATION_FAILED):
-        found = await admin.describe_acls()
+        found += await admin.describe_acls()
     return found
 
 
