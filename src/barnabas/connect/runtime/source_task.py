@@ -388,7 +388,8 @@ class SourceTask:
                 timer.cancel()
 
         try:
-            if self._call(look_up, topic, until=self._runner.stopping) is None:
+            found: object = self._call(look_up, topic, until=self._runner.stopping)
+            if found is None:
                 raise RetriableError(f"the task was stopped while it waited for the topic {topic}")
         except (ClientError, KafkaError) as error:
             if not _is_records_fault(error):
