@@ -90,6 +90,7 @@ class FetchConfig:
 
     fetch_min_bytes: int = 1
     fetch_max_wait_ms: int = 500
+    gather_ms: int = 0
     fetch_max_bytes: int = 50 * 1024 * 1024
     max_partition_fetch_bytes: int = PARTITION_FETCH_BYTES
     shared_fetch_bytes: int = 0

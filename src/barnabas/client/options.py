@@ -114,6 +114,7 @@ class _ReaderOptions(ClientOptions, total=False):
     client_rack: str
     fetch_min_bytes: int
     fetch_max_wait_ms: int
+    gather_ms: int
     fetch_max_bytes: int
     max_poll_records: int
     max_inflated_batch_bytes: int

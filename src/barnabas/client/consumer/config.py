@@ -47,6 +47,8 @@ class ConsumerConfig:
     client_rack: str = ""
     fetch_min_bytes: int = 1
     fetch_max_wait_ms: int = 500
+    gather_ms: int = 0
+    """The time between fetches under steady traffic. This is not a Kafka setting."""
     fetch_max_bytes: int = 50 * 1024 * 1024
     max_partition_fetch_bytes: int | None = None
     """The most bytes to fetch from one partition in one request.
@@ -102,6 +104,7 @@ class ConsumerConfig:
         return FetchConfig(
             fetch_min_bytes=self.fetch_min_bytes,
             fetch_max_wait_ms=self.fetch_max_wait_ms,
+            gather_ms=self.gather_ms,
             fetch_max_bytes=self.fetch_max_bytes,
             max_partition_fetch_bytes=PARTITION_FETCH_BYTES if given is None else given,
             shared_fetch_bytes=shared if given is None else 0,

@@ -124,6 +124,10 @@ class FetchCore:
         """The partitions whose position is invalid. Used only with `reset_out_of_range`."""
         self.skipped = False
         """Whether `take` has moved a position without returning records. The caller clears it."""
+        self.jumped = False
+        """Whether a partition was repositioned or resumed. The caller clears it when it fetches."""
+        self.withholds = False
+        """Set by the caller while the buffered runs wait for the responses of other nodes."""
 
     def assign(self, positions: dict[TopicPartition, int]) -> None:
         """Read these partitions from these offsets; forget all others."""
@@ -143,7 +147,7 @@ class FetchCore:
         """
         before = self._assigned.get(name)
         self._assigned[name] = state = FetchState(position, epoch)
-        state.topic_id = topic_id
+        state.topic_id, self.jumped = topic_id, True
         if before is not None:
             state.paused = before.paused
             state.high_watermark = before.high_watermark
@@ -164,6 +168,7 @@ class FetchCore:
         """Stop or resume fetching and returning this partition."""
         state = self._assigned.get(name)
         if state is not None:
+            self.jumped |= state.paused and not paused
             state.paused = paused
             self._changed[name] = None
             if state.runs and not paused:
@@ -212,6 +217,15 @@ class FetchCore:
         if state is None:
             return -1
         return state.last_stable if self._config.read_committed else state.high_watermark
+
+    def may_be_behind(self, now: int) -> bool:
+        """Whether a wanted partition was not at its end in the last response, or its end is unknown."""
+        committed = self._config.read_committed
+        for name, state in self._assigned.items():
+            end = state.last_stable if committed else state.high_watermark
+            if not 0 <= end <= state.position and self.wanted(name, now) is not None:
+                return True
+        return self.jumped
 
     def wanted(self, name: TopicPartition, now: int) -> FetchState | None:
         """Return the state of a partition if it should be fetched now."""
@@ -397,6 +411,8 @@ class FetchCore:
 
         Raises `KafkaError` for a partition that can't be read, and `ClientError` for damaged data.
         """
+        if self.withholds:
+            return None
         while self._ready:
             name = self._ready[0]
             state = self._assigned.get(name)

@@ -74,6 +74,7 @@ class Fetcher:
         if not self.rounds.closed:
             self._cluster.users.remove(self._awaited_from)
         self.rounds.closed = True
+        self.rounds.flow()
         self.core.assign({})
         self._free_spares()
         await self._tasks.cancel()
@@ -226,7 +227,7 @@ class Fetcher:
             if data.error_code:
                 problem = f"{error_code(data.error_code).name} for {name[0]}-{name[1]}"
             if data.records:
-                source.last_records_ms = now
+                source.last_records_ms, self.rounds.found = now, True
             leader = data.current_leader
             moved = metadata.moved(*name, leader.leader_id, leader.leader_epoch)
             self.core.received(name, asked.offset, data, now, moved=moved)

@@ -2,6 +2,18 @@
 
 A round visits only the partitions that `FetchCore.changes` names, and all of them only after a change
 of the metadata. Connecting, errors and large responses are left to the `Fetcher`.
+
+With `gather.ms`, the rounds of all nodes keep step while `Gathering` finds the traffic steady:
+
+| state      | represented by        | requests                | ends when                            |
+|------------|-----------------------|-------------------------|--------------------------------------|
+| flowing    | no `_timer`           | long polls, at once     | the traffic is steady                |
+| holding    | `_timer`              | none                    | it is time, or a long poll has records |
+| collecting | `_timer` and `_asked` | one that does not wait  | all have answered, or an interval has passed |
+
+A backlog or a seek ends holding too, and the rounds flow again. The application gets the records of
+one collection together. It therefore wakes once, and a join never sees one node's new records while
+another node's older ones are held back.
 """
 
 from collections.abc import Callable
@@ -15,6 +27,8 @@ from barnabas.client.exchange import Prepared
 from barnabas.client.fetching.core import FetchCore, FetchState
 from barnabas.client.fetching.fetch_codec import read_fetched, write_fetch
 from barnabas.client.fetching.session import Asked, FetchLimits, FetchSession, OrdinaryFetch
+from barnabas.client.gathering import Gathering
+from barnabas.ports import Timer
 from barnabas.wire.errors import KafkaError
 from barnabas.wire.messages.fetch_request import FetchRequest
 from barnabas.wire.messages.fetch_response import FetchResponse
@@ -27,6 +41,8 @@ WAIT_WITH_DATA_MS: Final = 10
 Those partitions will soon need another fetch. Each node gets one request at a time, so a long poll
 on an idle partition would delay that fetch.
 """
+QUIET_INTERVALS: Final = 8
+"""A node that has had no records for this many intervals of `gather.ms` always has a long poll."""
 OMITS: Final = "the response omits some partitions"
 NOT_REQUESTED: Final = "the response has a partition that was not requested"
 
@@ -75,6 +91,7 @@ class Rounds:
         self._cluster = cluster
         self._metadata = cluster.metadata
         self._metadata_version = -1
+        self._clock = cluster.ports.clock
         self._now_ns: Callable[[], int] = cluster.ports.clock.monotonic_ns
         self._timeout_ms: int = cluster.config.request_timeout_ms
         self._config = config
@@ -82,6 +99,11 @@ class Rounds:
         self._rare = rare
         self._sources: dict[int, Source] = {}
         self._routes: dict[TopicPartition, Source] = {}
+        self._gathering = Gathering(config.gather_ms, config.fetch_min_bytes)
+        self._timer: Timer | None = None
+        self._asked: list[Source] = []
+        self.found = False
+        """Whether a response has had records since the application was last notified."""
 
     def pump(self) -> bool:
         """Send a Fetch to every node that has none in flight, for the partitions that need data.
@@ -109,8 +131,13 @@ class Rounds:
                 self._routes.pop(name).session.drop(name)
             if state is not None and not self._route(name, state, now):
                 recreated = True
+        if self._timer is not None and not self._asked and core.may_be_behind(now):
+            self._gathering.hurry()
+            self.flow()
+        if flows := self._timer is None:
+            core.jumped = False
         for source in list(self._sources.values()):
-            if not source.busy and source.session.wanted:
+            if not source.busy and source.session.wanted and (flows or self._is_quiet(source, now)):
                 self._send(source)
         if core.stale_topics:
             self._rare.refresh()
@@ -159,7 +186,7 @@ class Rounds:
                 return
             source.channel = channel
             channel.use_spares(self.spares)
-        wait: int = self._config.fetch_max_wait_ms
+        wait: int = 0 if source in self._asked else self._config.fetch_max_wait_ms
         limits.max_wait_ms = min(wait, WAIT_WITH_DATA_MS) if self.core.has_data else wait
         limits.partition_bytes = self.core.partition_bytes
         body = write_fetch(source.version, source.session.request(), limits)
@@ -197,7 +224,7 @@ class Rounds:
                 continue
             missing -= 1
             if each.records:
-                source.last_records_ms = now
+                source.last_records_ms, self.found = now, True
             self.core.arrived(asked.name, asked.offset, each, now)
         if missing > 0:
             self._rare.unreachable(source, OMITS)
@@ -219,4 +246,44 @@ class Rounds:
             self._cluster.retry_log.failed(source.title, problem)
         else:
             self._cluster.retry_log.succeeded(source.title)
+        if not self._gathering.interval_ms:
+            self.notify()
+        elif self._timer is None or self._asked:
+            if not any(each.busy for each in self._asked):
+                self._deliver()
+        elif self.found:
+            self._collect()
+        else:
+            self.notify()
+
+    def _is_quiet(self, source: Source, now: int) -> bool:
+        quiet_ms: int = QUIET_INTERVALS * self._config.gather_ms
+        return now - source.last_records_ms > quiet_ms
+
+    def flow(self) -> None:
+        """Stop holding requests and records back."""
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer, self._asked, self.core.withholds = None, [], False
+
+    def _collect(self) -> None:
+        """Ask the nodes for what they have now."""
+        self.flow()
+        now = self._now_ns() // 1_000_000
+        self._asked = [s for s in self._sources.values() if not (s.busy or self._is_quiet(s, now))]
+        self.pump()
+        if any(each.busy for each in self._asked):
+            self.core.withholds = True
+            self._timer = self._clock.call_later(self._config.gather_ms, self._deliver)
+        else:
+            self._deliver()
+
+    def _deliver(self) -> None:
+        """Give the application what has arrived, and hold the next requests if traffic is steady."""
+        self.flow()
+        now = self._now_ns() // 1_000_000
+        self._gathering.read(now, found=self.found)
+        self.found = False
+        if not self.closed and (wait_ms := self._gathering.wait_ms(now)):
+            self._timer = self._clock.call_later(wait_ms, self._collect)
         self.notify()
