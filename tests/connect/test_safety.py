@@ -5,6 +5,7 @@ import json
 import sys
 from itertools import product
 
+import msgspec
 import pytest
 
 from barnabas.cli.main import run
@@ -13,6 +14,7 @@ from barnabas.connect.plugins import Plugins
 from barnabas.connect.rest.app import ALGORITHM, SIGNATURE, Api
 from barnabas.connect.runtime.connector_config import load
 from barnabas.connect.runtime.worker_config import WorkerConfig
+from barnabas.security.target import Layer, Rank, resolve
 from barnabas.testing import Broker
 from tests.connect.workers import LocalWorker, collected, distributed, read_topic, unique
 from tests.server.security import secured
@@ -325,3 +327,37 @@ def test_tls_and_a_login_reach_every_client_and_the_other_worker(tmp_path, login
             (tmp_path / "c.json").write_text(json.dumps([counting, collecting]))
             assert run(["connect", "create", str(tmp_path / "c.json"), *options]) == 0
             assert collected(name, 100)[:100] == [f"0:{number}" for number in range(100)]
+
+
+def test_a_literal_secret_is_hidden_unless_asked_for_and_survives_a_round_trip(address):
+    class Guarded(Source):
+        settings = (Setting("url"), Setting("pin", "password"), Setting("note", default=""))
+
+        def poll(self):
+            return None
+
+    name = unique("literal")
+    path, config = f"/connectors/{name}", {"connector.class": "Guarded", "name": name}
+    config |= {"url": "postgresql://ada:hunter2@db/shop", "pin": "hunter2", "note": "[hidden]"}
+    with LocalWorker(address, distributed(name), [Guarded]) as worker:
+        answers = [worker.ask("POST", "/connectors", {"name": name, "config": config})]
+        eventually(lambda: worker.ask("GET", f"{path}/tasks")[1])
+        shown = worker.ask("GET", f"{path}/config")[1]
+        assert shown == config | {"url": "postgresql://ada:[hidden]@db/shop", "pin": "[hidden]"}
+        answers += [
+            *(worker.ask("GET", to) for to in (path, f"{path}/tasks", "/connectors?expand=info")),
+            worker.ask("PUT", "/connector-plugins/Guarded/config/validate", shown),
+            worker.ask("PUT", f"{path}/config", shown | {"note": "a"}),
+            worker.ask("PATCH", f"{path}/config", {"pin": "[hidden]", "note": "b"}),
+            worker.ask("PUT", f"{path}/config", shown | {"url": shown["url"] + "2"}),
+            worker.ask("PUT", f"{path}2/config", shown | {"name": f"{name}2"}),
+        ]
+        assert [status for status, _ in answers] == [201, *[200] * 6, 400, 400]
+        assert "hunter2" not in json.dumps(answers)
+        assert worker.ask("GET", f"{path}/config?secrets=true")[1] == config | {"note": "b"}
+
+
+def test_a_connector_gets_client_settings_that_msgspec_takes():
+    given = resolve([Layer(Rank.OPTION, "-b", {"bootstrap.servers": "127.0.0.1:1"})]).settings
+    settings = load(SOURCE, WorkerConfig(given), Plugins()).context().client_settings("admin")
+    assert msgspec.json.decode(msgspec.json.encode(settings)) == settings

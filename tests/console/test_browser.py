@@ -434,7 +434,9 @@ def edit_connector(page, port):
     page.fill(config=json.dumps(json.loads(text) | {"note": 2**63 - 1}))
     page.click("Save")
     page.closed()
-    with OPENER.open(f"http://localhost:{port}/connectors/lines/config", timeout=60) as response:
+    with OPENER.open(
+        f"http://localhost:{port}/connectors/lines/config?secrets=true", timeout=60
+    ) as response:
         stored = json.load(response)
     assert (stored["db.password"], stored["note"]) == ("hunter2hunter2", str(2**63 - 1))
 

@@ -294,8 +294,10 @@ def of_a_failed_sink(site, monkeypatch, user, operation, metrics=None):
     tasks = [failed, {"id": 1, "state": "RUNNING"}]
     status = {"type": "sink", "connector": {"state": "RUNNING"}, "tasks": tasks}
     routes = {
-        "/connectors?expand=status&expand=info": {"c": {"status": status, "info": {"config": {}}}},
-        "/connectors/c/config": config,
+        "/connectors?expand=status&expand=info&secrets=true": {
+            "c": {"status": status, "info": {"config": {}}}
+        },
+        "/connectors/c/config?secrets=true": config,
         "/connectors/c/status": status,
         "/metrics": metrics,
     }

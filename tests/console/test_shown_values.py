@@ -4,8 +4,8 @@ import pytest
 
 from barnabas.admin import AdminError
 from barnabas.client.admin.lag import Lag, partition_lag
-from barnabas.console.errors import ConsoleError
-from barnabas.console.secrets import masked, redacted, unmasked
+from barnabas.connect import ConnectError
+from barnabas.connect.runtime.shown_configs import masked, redacted, unmasked
 from barnabas.console.wording import in_words
 from barnabas.wire.errors import ErrorCode, KafkaError
 
@@ -25,12 +25,14 @@ SECRETS = {
     "semicolon": "jdbc:postgresql://db/shop?password=a;hunter2",
     "space": "postgresql://ada:a hunter2@db/shop",
     "odbc.space": "Server=db;Pwd=a hunter2;",
+    "bare": "ada:hunter2@search:9200",
     "git": "https://hunter2@example.com/shop",
     "db.pass": "hunter2",
     "json": '{"pass": "hunter2"}',
     "header": "X-Auth: hunter2",
 }
 OPEN = {"key.converter": "json", "pk.mode": "record_key", "a.password": "${env:PASSWORD}"}
+OPEN |= {"kept": "jdbc:mysql://db/shop?password=${env:PASSWORD}", "replacement": "[hidden]"}
 
 
 def test_secrets_are_masked_and_restored_on_saving():
@@ -42,7 +44,7 @@ def test_secrets_are_masked_and_restored_on_saving():
     assert unmasked(shown | {"declared": "new"}, stored, {"declared"}) == stored | {
         "declared": "new"
     }
-    with pytest.raises(ConsoleError, match="url was changed"):
+    with pytest.raises(ConnectError, match="url is new or changed"):
         unmasked(shown | {"url": shown["url"] + "2"}, stored, {"declared"})
 
 

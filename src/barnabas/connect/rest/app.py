@@ -2,12 +2,15 @@
 
 A client may send a request to any worker. If only the leader, or the worker that runs a task, can
 handle it, the handler raises `ForwardRequired` and the request is forwarded.
+
+Responses end up in logs and dashboards, so a config's secrets are hidden unless the request has
+`secrets=true`. A config that is sent back as it was shown keeps them.
 """
 
 import asyncio
 import hmac
 import json
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final
@@ -39,6 +42,7 @@ from barnabas.connect.runtime.calls import in_thread
 from barnabas.connect.runtime.config_store import STARTED, Work
 from barnabas.connect.runtime.log_levels import LEVELS
 from barnabas.connect.runtime.operations import ForwardRequired, Operations
+from barnabas.connect.runtime.shown_configs import masked
 from barnabas.connect.runtime.supervisor import connector_kind
 from barnabas.connect.runtime.worker import Worker
 from barnabas.host.net.http_status import SCOPE_KEY
@@ -246,7 +250,15 @@ class Api:
         if not expand:
             return names
         views = {"status": self._operations.status, "info": self._operations.info}
-        return {name: {k: views[k](name) for k in expand if k in views} for name in names}
+        found = {name: {k: views[k](name) for k in expand if k in views} for name in names}
+        for each in found.values() if "info" in expand else ():
+            each["info"]["config"] = await self._shown(call, each["info"]["config"])
+        return found
+
+    async def _shown(self, call: Call, config: Mapping[str, str] | None) -> Any:
+        if config is None or call.flag("secrets"):
+            return config
+        return masked(config, await self._operations.passwords(config))
 
     async def _create(self, call: Call) -> Any:
         body = call.json()
@@ -260,28 +272,29 @@ class Api:
         target = initial and _INITIAL[initial.upper()]
         config = _named(body.get("config"), name)
         await self._operations.put(name, config, replace=False, initial=target)
-        return JSONResponse(self._operations.info(name), 201)
+        return JSONResponse(await self._info(call, name), 201)
 
-    async def _info(self, call: Call) -> Any:
-        return self._operations.info(call.name)
+    async def _info(self, call: Call, name: str = "") -> Any:
+        info = self._operations.info(name or call.name)
+        return info | {"config": await self._shown(call, info["config"])}
 
     async def _delete(self, call: Call) -> Any:
         await self._operations.delete(call.name)
         return 204
 
     async def _get_config(self, call: Call) -> Any:
-        return self._operations.stored(call.name).config
+        return await self._shown(call, self._operations.stored(call.name).config)
 
     async def _put_config(self, call: Call) -> Any:
         config = _named(call.json(), call.name)
         created = await self._operations.put(call.name, config, replace=True)
-        return JSONResponse(self._operations.info(call.name), 201 if created else 200)
+        return JSONResponse(await self._info(call), 201 if created else 200)
 
     async def _patch_config(self, call: Call) -> Any:
         changes = _config(call.json())
         _named(changes, call.name)
         await self._operations.patch(call.name, changes)
-        return self._operations.info(call.name)
+        return await self._info(call)
 
     async def _status(self, call: Call) -> Any:
         return self._operations.status(call.name)
@@ -290,7 +303,8 @@ class Api:
         return self._operations.task_status(call.name, call.task)
 
     async def _tasks(self, call: Call) -> Any:
-        tasks = enumerate(self._operations.stored(call.name).tasks)
+        stored = self._operations.stored(call.name).tasks
+        tasks = enumerate([await self._shown(call, each) for each in stored])
         return [{"id": {"connector": call.name, "task": i}, "config": each} for i, each in tasks]
 
     async def _check_signature(self, call: Call) -> None:
@@ -369,6 +383,7 @@ class Api:
 
     async def _validate(self, call: Call) -> Any:
         config = {key: text for key, text in _config(call.json()).items() if text is not None}
+        config = await self._operations.unmasked(config.get("name", ""), config)
         return await plugins.validation(self._worker, call.name, config)
 
     async def _loggers(self, call: Call) -> Any:

@@ -10,7 +10,7 @@ from barnabas.connect.plugins import CONNECTORS, Plugins, UnknownPlugin, version
 from barnabas.connect.rest.client import RestError
 from barnabas.connect.runtime import output_forms
 from barnabas.connect.runtime.connector_config import BY_KIND, COMMON
-from barnabas.connect.runtime.secrets import HIDDEN, without_url_passwords
+from barnabas.connect.runtime.shown_configs import masked
 from barnabas.connect.runtime.worker import Worker
 
 _KAFKA_TYPES: Final = {"regex": "STRING", "path": "STRING", "command": "STRING"}
@@ -94,11 +94,10 @@ async def validation(worker: Worker, name: str, raw: Mapping[str, str]) -> dict[
     settings |= {key: Setting(key, default=None) for key, _ in spec.problems if key not in settings}
     for key, why in spec.without_effect().items():
         settings.setdefault(key, Setting(key, "password", None, f"It {why}", group="Unused"))
-    configs = []
+    passwords = {n for s in settings.values() if s.type == "password" for n in (s.name, *s.aliases)}
+    configs, shown = [], masked(raw, passwords)
     for setting, definition in zip(settings.values(), definitions(settings.values()), strict=True):
-        text = setting.text_in(raw)
-        if text is not None:
-            text = HIDDEN if setting.type == "password" else without_url_passwords(text)
+        text = setting.text_in(shown)
         value = {
             "name": setting.name,
             "value": definition["default_value"] if text is None else text,

@@ -46,6 +46,7 @@ from barnabas.security.jaas import parse_jaas
 from barnabas.security.layers import merged
 from barnabas.security.registry_settings import URL
 from barnabas.security.scram import MECHANISMS
+from barnabas.security.target import file_of
 from barnabas.security.unused import unused_login
 
 Made = TypeVar("Made", Converter, Transform, Predicate)
@@ -340,7 +341,9 @@ class ConnectorSpec:
     def client_settings(self, role: str) -> dict[str, str]:
         """Return the worker's client settings for `role`, with the connector's overrides."""
         overrides = translated(role, self.config.prefixed(f"{role}.override."))
-        return merged(self.worker.client(role), overrides.settings)
+        settings = merged(self.worker.client(role), overrides.settings)
+        # Some libraries refuse a subclass of `str`. Only a followed file's values need their mark.
+        return {name: text if file_of(text) else str(text) for name, text in settings.items()}
 
     @property
     def sink_group(self) -> str:

@@ -10,10 +10,13 @@ lost then, so it is refused.
 import asyncio
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import Any
 
+from barnabas.connect.errors import ConnectError
 from barnabas.connect.rest.client import RestError
-from barnabas.connect.runtime import config_store, output_forms
+from barnabas.connect.runtime import config_store, output_forms, shown_configs
+from barnabas.connect.runtime.calls import in_thread
 from barnabas.connect.runtime.config_store import CONNECTOR, Stored, Work
 from barnabas.connect.runtime.status_store import Status
 from barnabas.connect.runtime.supervisor import connector_kind
@@ -69,6 +72,21 @@ class Operations:
         tasks = [{"connector": name, "task": task} for task in range(len(stored.tasks))]
         kind = connector_kind(self.worker, stored.config or {})
         return {"name": name, "config": stored.config, "tasks": tasks, "type": kind}
+
+    async def passwords(self, config: Mapping[str, str]) -> set[str]:
+        """Return the settings that a config's plugins declare as passwords."""
+        find = partial(shown_configs.declared_passwords, self.worker.plugins, config)
+        return await in_thread(find)
+
+    async def unmasked(self, name: str, config: Mapping[str, str]) -> dict[str, str]:
+        """Return `config` with the connector's stored secrets in place of `[hidden]`."""
+        stored = (found.config if (found := self.worker.state.get(name)) else None) or {}
+        try:
+            return shown_configs.unmasked(
+                config, stored, await self.passwords({**config, **stored})
+            )
+        except ConnectError as error:
+            raise RestError(400, str(error)) from None
 
     def status(self, name: str) -> dict[str, Any]:
         """Return the statuses of a connector and its tasks."""
@@ -131,6 +149,7 @@ class Operations:
     ) -> bool:
         """Create a connector or replace its config. Return True if it was created."""
         await self.require_leader()
+        config = await self.unmasked(name, config)
         if (stored := self.worker.state.get(name)) is None or stored.config != config:
             self._require_own(name)
         spec = await output_forms.load(self.worker, config, validate=True)

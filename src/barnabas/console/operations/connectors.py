@@ -10,7 +10,9 @@ from urllib.parse import quote
 import msgspec
 
 from barnabas.client.admin.lag import Lag, partition_lag
-from barnabas.console import overview, secrets, services
+from barnabas.connect.errors import ConnectError
+from barnabas.connect.runtime import shown_configs as secrets
+from barnabas.console import overview, services
 from barnabas.console.errors import ConsoleError
 from barnabas.console.monitor import Monitor
 from barnabas.console.requests import Index, Named, Operation, Search
@@ -45,6 +47,13 @@ class ConnectorConfig(Named):
             for name, raw in given.items()
             if raw != b"null"
         } | {"name": self.name}
+
+    def unmasked(self, stored: dict[str, str], passwords: set[str]) -> dict[str, str]:
+        """Return the config with its hidden secrets restored from `stored`."""
+        try:
+            return secrets.unmasked(self.texts(), stored, passwords)
+        except ConnectError as error:
+            raise ConsoleError(str(error)) from None
 
 
 class ValidateConnector(ConnectorConfig):
@@ -100,7 +109,7 @@ class Connectors:
 
     async def connectors(self, _: Search) -> object:
         """List the status of each connector and its tasks."""
-        found = await self._call("GET", "/connectors?expand=status&expand=info")
+        found = await self._call("GET", "/connectors?expand=status&expand=info&secrets=true")
         found = {name: each for name, each in found.items() if "status" in each and "info" in each}
         may_alter = await self._may_alter()
         return [
@@ -112,7 +121,7 @@ class Connectors:
         """Describe a connector: its status, its tasks' counts, its topics, and a sink's lag."""
         name, monitor = request.name, self._monitor
         target = f"/connectors/{_segment(name)}"
-        config = await self._call("GET", f"{target}/config")
+        config = await self._call("GET", f"{target}/config?secrets=true")
         found = _shown(await self._call("GET", f"{target}/status"), config, await self._may_alter())
         counts, topics, lags = await self._counts(name), set[str](), dict[str, list[Lag]]()
         with suppress(ConsoleError):  # topic.tracking.enable may be false
@@ -155,7 +164,7 @@ class Connectors:
 
     async def _stored(self, name: str) -> tuple[dict[str, str], set[str]]:
         """Fetch a connector's config, and the names of its settings of type PASSWORD."""
-        config = await self._call("GET", f"/connectors/{_segment(name)}/config")
+        config = await self._call("GET", f"/connectors/{_segment(name)}/config?secrets=true")
         try:
             settings = await self._call("GET", f"{_plugin(config)}/config")
         except ConsoleError:
@@ -171,7 +180,7 @@ class Connectors:
     async def validate_connector(self, request: ValidateConnector) -> object:
         """Validate a config, and return each error with the name of its setting."""
         stored, passwords = await self._stored(request.name) if request.exists else ({}, set())
-        config = secrets.unmasked(request.texts(), stored, passwords)
+        config = request.unmasked(stored, passwords)
         found = await self._put(f"{_plugin(config)}/config/validate", config, passwords)
         return [
             {"name": value["name"], "error": secrets.redacted(error, config, passwords)}
@@ -188,13 +197,13 @@ class Connectors:
 
     async def create_connector(self, request: ConnectorConfig) -> None:
         """Create a connector."""
-        config = secrets.unmasked(request.texts(), {}, ())
+        config = request.unmasked({}, set())
         await self._call("POST", "/connectors", {"name": request.name, "config": config})
 
     async def configure_connector(self, request: ConnectorConfig) -> None:
         """Replace a connector's config. A setting that is still `[hidden]` keeps its stored value."""
         stored, passwords = await self._stored(request.name)
-        config = secrets.unmasked(request.texts(), stored, passwords)
+        config = request.unmasked(stored, passwords)
         await self._put(f"/connectors/{_segment(request.name)}/config", config, passwords)
 
     async def control_connector(self, request: ControlConnector) -> None:

@@ -147,7 +147,7 @@ class Deployment:
             if rest("GET").get("kafka_cluster_id") != cluster_id:
                 hint = "Name a worker of this one with --connect-url."
                 raise Failure("The Connect worker belongs to another cluster.", Exit.USAGE, hint)
-            found = rest("GET", "connectors", query="expand=info&expand=status")
+            found = rest("GET", "connectors", query="expand=info&expand=status&secrets=true")
         except Failure as error:
             if self._application.connectors:
                 raise

@@ -1,13 +1,18 @@
-"""Hides the secrets in a connector's config from the page, and restores them when it is saved."""
+"""Hides the secrets in a connector's config when it is shown, and restores them when it is saved.
+
+The REST API follows these rules. The console applies them too, since Kafka's worker hides nothing.
+"""
 
 import re
 from collections.abc import Container, Mapping
+from contextlib import suppress
 from typing import Final
 from urllib.parse import unquote
 
-from barnabas.console.errors import ConsoleError
+from barnabas.connect.errors import ConnectError
+from barnabas.connect.plugins import Plugins
+from barnabas.connect.runtime.secrets import HIDDEN, without_url_passwords
 
-HIDDEN: Final = "[hidden]"
 _WORDS: Final = (
     r"passw(?:or)?d|passphrase|pwd|secret|token|credential|(?:api|access|account|private)[._-]?key"
     r"|(?<![a-z])(?:pass|auth)(?![a-z.])"
@@ -29,6 +34,20 @@ _IN_A_VALUE: Final = re.compile(
 # Shorter secrets are not redacted from messages, because they also occur in ordinary words.
 _SHORTEST_REDACTED: Final = 4
 _PLACEHOLDER: Final = re.compile(r"\$\{[^{}]*\}")
+_NAMES_PLUGIN: Final = re.compile(r"connector\.class|(\w+\.converter|\w+\..+(?=\.type))(?:\.type)?")
+"""Matches the settings that name a plugin. The group is the prefix of that plugin's settings."""
+
+
+def declared_passwords(plugins: Plugins, config: Mapping[str, str]) -> set[str]:
+    """Return the settings that the config's plugins declare as passwords. May block."""
+    found = set[str]()
+    for named in filter(None, map(_NAMES_PLUGIN.fullmatch, config)):
+        prefix = f"{named[1]}." if named[1] else ""
+        with suppress(ConnectError):
+            for each in plugins.find(config[named[0]]).load().settings:
+                if each.type == "password":
+                    found.update(prefix + name for name in (each.name, *each.aliases))
+    return found
 
 
 def masked(config: Mapping[str, str], passwords: Container[str]) -> dict[str, str]:
@@ -45,7 +64,12 @@ def _masked(name: str, value: str, passwords: Container[str]) -> str:
         return value
     if name in passwords or _SECRET_NAME.search(name) or _PRIVATE_KEY.search(value):
         return HIDDEN
-    return _IN_A_VALUE.sub(lambda found: _lead(found) + HIDDEN, value)
+    return _IN_A_VALUE.sub(_hidden, without_url_passwords(value))
+
+
+def _hidden(found: re.Match[str]) -> str:
+    is_placeholder = _PLACEHOLDER.fullmatch(found[0].removeprefix(_lead(found)))
+    return found[0] if is_placeholder else _lead(found) + HIDDEN
 
 
 def _lead(found: re.Match[str]) -> str:
@@ -58,15 +82,19 @@ def unmasked(
 ) -> dict[str, str]:
     """Return `edited` with its hidden secrets restored from `stored`.
 
-    A setting is restored only if it is exactly as `masked` returned it. A changed value that still
-    contains `[hidden]` raises `ConsoleError`, because that word would otherwise be saved as the
-    secret.
+    A setting is restored only if it is exactly as `masked` returned it. Any other value with
+    `[hidden]` in a secret's place raises `ConnectError`, because that word would otherwise be saved
+    as the secret.
     """
-    shown = masked(stored, passwords)
+    shown, restored = masked(stored, passwords), dict(edited)
     for name, value in edited.items():
-        if HIDDEN in value and value != shown.get(name):
-            raise ConsoleError(f"{name} was changed, so type its secret in place of {HIDDEN}.")
-    return {name: stored[name] if HIDDEN in value else value for name, value in edited.items()}
+        if value == shown.get(name):
+            restored[name] = stored[name]
+        elif HIDDEN in value and HIDDEN in _masked(name, value.replace(HIDDEN, "x"), passwords):
+            raise ConnectError(
+                f"{name} is new or changed, so type its secret in place of {HIDDEN}."
+            )
+    return restored
 
 
 def redacted(text: str, config: Mapping[str, str], passwords: Container[str]) -> str:
