@@ -2,6 +2,7 @@
 
 import pytest
 
+from barnabas import admin
 from barnabas.admin import NewTopic
 from barnabas.connect import ConfigError, ConnectError
 from barnabas.connect.connectors.mirror_formats import encode_sync
@@ -172,14 +173,48 @@ def test_stored_positions_outlast_latest_and_later_topics_are_copied_whole(clust
         assert sorted(values) == [b"after", b"first"]
 
 
-def test_a_broker_default_that_differs_between_the_clusters_is_logged(clusters, caplog):
-    with Broker({"log.retention.ms": -1}) as keeping:
-        keeping.create_topic("kept")
-        with mirror((keeping, clusters[1]), "kept") as source:
+@pytest.mark.parametrize(
+    ("topic", "asked", "expected"),
+    [
+        ("kept", {}, {"retention.ms": "-1", "cleanup.policy": "compact"}),
+        ("asked", {"use.defaults.from": "target"}, {}),
+        ("excluded", {"config.properties.exclude": "cleanup.*"}, {"retention.ms": "-1"}),
+    ],
+)
+def test_a_copy_keeps_records_for_as_long_as_its_source(clusters, caplog, topic, asked, expected):
+    defaults = {"log.retention.ms": -1, "log.cleanup.policy": "compact"}
+    with Broker(defaults | {"log.retention.bytes": 10**9}) as keeping:
+        keeping.create_topic(topic)
+        with (
+            mirror((keeping, clusters[1]), topic, **asked) as source,
+            Admin(bootstrap_servers=clusters[1].bootstrap_servers) as target,
+        ):
+            assert own_configs(target, f"source.{topic}") == expected
             source.poll()
-    (warning,) = [text for text in caplog.messages if "brokers' default" in text]
-    assert "source.kept has retention.ms=604800000" in warning
-    assert "kept has -1" in warning
+    assert "which is not set on the source" not in caplog.text
+
+
+def test_a_denial_by_prefix_or_wildcard_follows_the_acl_that_it_limits(clusters, monkeypatch):
+    def acl(name, user, permission, pattern=admin.PatternType.LITERAL):
+        return admin.AclBinding(
+            resource_type=admin.AclResourceType.TOPIC,
+            name=name,
+            principal=f"User:{user}",
+            operation=admin.Operation.READ,
+            permission=permission,
+            pattern_type=pattern,
+        )
+
+    allow, deny = admin.Permission.ALLOW, admin.Permission.DENY
+    prefixed, created = admin.PatternType.PREFIXED, []
+    acls = [acl("pay", "*", allow), acl("pa", "ann", deny, prefixed), acl("*", "bob", deny)]
+    acls += [acl("pay", "cy", allow, prefixed), acl("payday", "di", deny, prefixed)]
+    monkeypatch.setattr(Admin, "describe_acls", lambda *_: acls)
+    monkeypatch.setattr(Admin, "create_acls", lambda _, copies: created.extend(copies))
+    clusters[0].create_topic("pay")
+    with mirror(clusters, "pay") as source:
+        source.task._sync_acls()
+    assert created == [acl("source.pay", *e) for e in (("*", allow), ("ann", deny), ("bob", deny))]
 
 
 def test_strict_retention_is_not_copied_since_the_target_may_not_know_it(clusters):

@@ -44,6 +44,7 @@ import time
 import zlib
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
+from itertools import product
 from typing import Final
 
 from barnabas import admin
@@ -79,6 +80,11 @@ _LOCAL_CONFIGS: Final = (
     r"unclean\.leader\.election\.enable",
     r"min\.insync\.replicas",
 )
+_KEEPING: Final = (
+    *("cleanup.policy", "retention.ms", "retention.bytes"),
+    *("delete.retention.ms", "min.compaction.lag.ms"),
+)
+"""The configs that decide how long a topic keeps a record."""
 
 
 class MirrorSource(MirrorConnector):
@@ -102,10 +108,12 @@ class MirrorSource(MirrorConnector):
         ),
         Setting(
             "use.defaults.from",
-            default="target",
+            default=None,
             doc="Which cluster's defaults the copies get. With source, the configs that a topic "
-            "inherits are copied too.",
+            "inherits are copied too. If unset, they are copied only where the target's default "
+            "would delete records that the source keeps.",
             choices=("target", "source"),
+            lossy_default="target",
         ),
         Setting(
             "emit.offset-syncs.enabled",
@@ -458,6 +466,8 @@ class MirrorSource(MirrorConnector):
                 except admin.AdminError as error:  # another task may have added them first
                     if len(self._target.describe_topics([name])[name].partitions) < count:
                         raise ConnectError(f"{name} can't get more partitions: {error}") from None
+        syncs = self.config["sync.topic.configs.enabled"]
+        self._keep_records([t for t in counts if syncs or self.policy.remote(t) not in existing])
 
     def _configs(self, cluster: Admin, topics: Iterable[str]) -> dict[str, dict[str, str]]:
         """Return each topic's configs, without those that `config.properties.exclude` names.
@@ -482,6 +492,7 @@ class MirrorSource(MirrorConnector):
         }
 
     def _sync_configs(self) -> None:
+        self._keep_records(list(self._topics))
         try:
             configs = self._configs(self._source, self._topics)
             changes = {
@@ -495,7 +506,6 @@ class MirrorSource(MirrorConnector):
             if changes:
                 self._target.incremental_alter_configs(changes)
             self._report_leftovers(configs)
-            self._report_defaults()
         except admin.AdminError as error:
             self.context.log.warning("the topics' configs were not copied: %s", error)
 
@@ -506,10 +516,13 @@ class MirrorSource(MirrorConnector):
         longer retention.
         """
         copies = self._configs(self._target, map(self.policy.remote, configs))
+        originals = self._source.describe_configs(map(_resource, configs))
         for topic, own in configs.items():
             copy = self.policy.remote(topic)
             for name, value in copies[copy].items():
-                if name not in own and (copy, name) not in self._leftovers:
+                theirs = originals[_resource(topic)].get(name)
+                differs = name not in own and not (theirs and theirs.value == value)
+                if differs and (copy, name) not in self._leftovers:
                     self._leftovers.add((copy, name))
                     self.context.log.warning(
                         "%s has %s=%s, which is not set on the source's %s; delete it from the "
@@ -517,54 +530,62 @@ class MirrorSource(MirrorConnector):
                         *(copy, name, value, topic),
                     )
 
-    def _report_defaults(self) -> None:
-        """Warn once where a copy inherits a different retention or cleanup policy from its brokers.
+    def _keep_records(self, topics: Sequence[str]) -> None:
+        """Set the source's value where a copy's default would delete records that the source keeps.
 
-        The brokers' defaults are not copied, so the target may delete records that the source
-        keeps.
+        A value that is set on the copy stays. Raises `ConnectError` if the target refuses.
         """
-        originals = self._source.describe_configs(map(_resource, self._topics))
-        copies = self._target.describe_configs(
-            _resource(self.policy.remote(t)) for t in self._topics
-        )
-        for topic, entries in originals.items():
-            copy = self.policy.remote(topic.name)
-            for name in ("cleanup.policy", "retention.bytes", "retention.ms"):
-                ours, theirs = copies[_resource(copy)].get(name), entries.get(name)
-                if ours is None or theirs is None:  # not every Kafka-compatible service lists them
-                    continue
-                inherited = admin.ConfigSource.DYNAMIC_TOPIC_CONFIG not in (
-                    ours.source,
-                    theirs.source,
-                )
-                if inherited and ours.value != theirs.value and (copy, name) not in self._leftovers:
-                    self._leftovers.add((copy, name))
-                    self.context.log.warning(
-                        "%s has %s=%s by its brokers' default, but the source's %s has %s; "
-                        "set it on the source's topic, or use.defaults.from=source, to keep the same records",
-                        *(copy, name, ours.value, topic.name, theirs.value),
-                    )
+        if self.config["use.defaults.from"] or not topics:
+            return
+        names = [_resource(self.policy.remote(topic)) for topic in topics]
+        try:
+            originals = self._source.describe_configs(map(_resource, topics))
+            copies = self._target.describe_configs(names)
+        except admin.AdminError as error:
+            self.context.log.warning("the copies' retention was not checked: %s", error)
+            return
+        changes: dict[admin.ConfigResource, list[admin.ConfigChange]] = {}
+        for (topic, copy), name in product(zip(topics, names, strict=True), _KEEPING):
+            ours, theirs = copies[copy].get(name), originals[_resource(topic)].get(name)
+            if self._copied_config(name) and ours and theirs and _deletes_more(name, ours, theirs):
+                change = admin.ConfigChange(name, admin.AlterOp.SET, theirs.value)
+                changes.setdefault(copy, []).append(change)
+        try:
+            if changes:
+                self._target.incremental_alter_configs(changes)
+        except admin.AdminError as error:
+            if self.is_transient(error):
+                raise
+            raise ConnectError(
+                f"the target's defaults would delete records that the source keeps: {error}. Allow "
+                "AlterConfigs on the copies, or accept that with use.defaults.from=target"
+            ) from None
 
     def _sync_acls(self) -> None:
         """Copy the topics' ACLs without write permission, because only the mirror may write a copy.
 
-        An ACL that allows WRITE is left out, and one that allows ALL is reduced to READ.
+        An ACL that allows WRITE is left out, and one that allows ALL is reduced to READ. A denial
+        by prefix or wildcard is copied for each of its topics, since it limits what is allowed.
         """
-        wanted = admin.AclBindingFilter(
-            admin.AclResourceType.TOPIC, pattern_type=admin.PatternType.LITERAL
-        )
+        literal = admin.PatternType.LITERAL
         try:
             copies = []
-            for acl in self._source.describe_acls(wanted):
+            for acl in self._source.describe_acls(
+                admin.AclBindingFilter(admin.AclResourceType.TOPIC)
+            ):
                 allows = acl.permission == admin.Permission.ALLOW
-                if acl.name in self._topics and not (
-                    allows and acl.operation == admin.Operation.WRITE
-                ):
-                    reduced = allows and acl.operation == admin.Operation.ALL
-                    operation = admin.Operation.READ if reduced else acl.operation
-                    copies.append(
-                        replace(acl, name=self.policy.remote(acl.name), operation=operation)
-                    )
+                if allows and acl.operation == admin.Operation.WRITE:
+                    continue
+                topics = [acl.name] if acl.name in self._topics else []
+                if acl.pattern_type != literal or acl.name == "*":
+                    prefix = "" if acl.pattern_type == literal else acl.name
+                    topics = [] if allows else [t for t in self._topics if t.startswith(prefix)]
+                reduced = allows and acl.operation == admin.Operation.ALL
+                operation = admin.Operation.READ if reduced else acl.operation
+                copies += [
+                    replace(acl, name=name, pattern_type=literal, operation=operation)
+                    for name in map(self.policy.remote, topics)
+                ]
             if copies:
                 self._target.create_acls(copies)
         except (admin.AdminError, admin.KafkaError) as error:
@@ -598,6 +619,16 @@ class MirrorSource(MirrorConnector):
                 self._producer.send(self._sync_topic, value, key=key, partition=0, headers=headers)
             elif now - self._unsettled[name] > 5 * SYNC_SECONDS:
                 del self._unsettled[name]
+
+
+def _deletes_more(name: str, copy: admin.ConfigEntry, source: admin.ConfigEntry) -> bool:
+    """Whether a copy inherits a value of one of `_KEEPING` that keeps less than the source's."""
+    if copy.source == admin.ConfigSource.DYNAMIC_TOPIC_CONFIG or not (copy.value and source.value):
+        return False
+    if name == "cleanup.policy":
+        return any(each.strip() not in source.value for each in copy.value.split(","))
+    ours, theirs = int(copy.value), int(source.value)
+    return ours >= 0 and not 0 <= theirs <= ours
 
 
 def _resource(topic: str) -> admin.ConfigResource:
