@@ -135,3 +135,17 @@ def test_a_key_that_was_written_without_optional_keeps_its_bytes(url):
     assert write(url, topic, "a", part="key", optional_for_nullables=True) != earlier
     data = converter(url, part="key").encode(new := unique("t"), schema, {"a": None})
     assert converter(url, part="key").decode(new, data)[1] == {"a": None}
+
+
+def test_two_tasks_that_add_a_field_at_once_give_it_different_numbers(url, monkeypatch):
+    topic, register, others = unique("t"), RegistryClient.register, []
+    write(url, topic, "a")
+
+    def overtaken(*arguments, **options):
+        monkeypatch.undo()
+        others.append(write(url, topic, "ax"))
+        return register(*arguments, **options)
+
+    monkeypatch.setattr(RegistryClient, "register", overtaken)
+    assert numbers(url, write(url, topic, "ay")) == {"a": 1, "y": 3}
+    assert numbers(url, others[0]) == {"a": 1, "x": 2}

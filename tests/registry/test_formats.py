@@ -1,9 +1,11 @@
 """Parsing, printing and comparing the three formats."""
 
 import json
+from itertools import product
 from pathlib import Path
 
 import pytest
+from google.protobuf.message_factory import GetMessageClass
 
 from barnabas.registry.errors import InvalidSchema
 from barnabas.registry.formats import SchemaSource, compare, parse
@@ -62,7 +64,9 @@ def test_protobuf_is_printed_as_written_and_survives_its_serialized_form() -> No
 
 def test_protobuf_rules() -> None:
     for old, new, expected in [
-        ("int32 a = 1;", "bool b = 1; string c = 2;", ""),
+        ("int32 a = 1;", "int64 b = 1; string c = 2;", ""),
+        ("repeated M a = 1;", "M a = 1;", "FIELD_LABEL_CHANGED"),
+        ("string a = 1;", "repeated string a = 1;", ""),
         ("map<string, int32> a = 1;", "map<string, int64> b = 1;", ""),
         ("map<string, int32> a = 1;", "map<string, M> a = 1;", "FIELD_KIND_CHANGED"),
         ("int32 a = 1;", "sint32 a = 1;", "FIELD_SCALAR_KIND_CHANGED"),
@@ -77,6 +81,21 @@ def test_protobuf_rules() -> None:
     assert rules("PROTOBUF", "package a;", "package b;") == "PACKAGE_CHANGED"
     required = "message M { required int32 a = 1; }"
     assert rules("PROTOBUF", "message M {}", required) == "REQUIRED_FIELD_ADDED"
+
+
+def test_a_protobuf_number_may_change_its_type_exactly_if_the_library_reads_every_value() -> None:
+    ranges = {"bool": (False, True), "uint32": (0, 2**32 - 1), "uint64": (0, 2**64 - 1)}
+    ranges |= {"fixed32": ranges["uint32"], "sfixed32": (-(2**31), 2**31 - 1)}
+    ranges |= dict.fromkeys(("int32", "sint32", "E"), ranges["sfixed32"])
+    ranges |= dict.fromkeys(("int64", "sint64"), (-(2**63), 2**63 - 1))
+    text = 'syntax = "proto3"; enum E {{ Z = 0; }} message M {{ {} a = 1; }}'.format
+    parsed = {kind: parse(SchemaSource("PROTOBUF", text(kind))) for kind in ranges}
+    classes = {k: GetMessageClass(v.pool.FindMessageTypeByName("M")) for k, v in parsed.items()}
+    for old, new in product(ranges, repeat=2):
+        written = (classes[old](a=value).SerializeToString() for value in ranges[old])
+        is_exact = tuple(classes[new].FromString(data).a for data in written) == ranges[old]
+        assert (not compare(parsed[new], parsed[old])) == is_exact, (old, new)
+    assert not compare(parsed["int32"], parsed["int64"], True)
 
 
 def test_protobuf_encodings_extensions_and_public_imports_count() -> None:

@@ -102,15 +102,15 @@ def test_a_record_names_its_place_in_the_latest_version(registry):
     assert serde.deserialize(serde.serialize(kind(id=7), context), context).id == 7
 
 
-def test_while_the_registry_is_down_only_the_classs_own_place_is_read():
+def test_while_the_registry_is_down_no_record_of_an_unseen_schema_is_read():
     with unchecked_registry() as gone:
         registry = RegistryClient(gone.url, retries=0)
         order, refund = (record(registry, ORDER + REFUND, each) for each in ("Order", "Refund"))
         kind = class_of(registry, ORDER + REFUND, "Order")
     serde = Protobuf(RegistryClient(gone.url, retries=0), kind)
-    assert serde.deserialize(order, CONTEXT).id == 7
-    with pytest.raises(RegistryUnavailable, match="must show that the record is a Order"):
-        serde.deserialize(refund, CONTEXT)
+    for data in (order, refund):
+        with pytest.raises(RegistryUnavailable):
+            serde.deserialize(data, CONTEXT)
 
 
 def test_all_clients_classes_and_topics_share_one_request(url, registry):

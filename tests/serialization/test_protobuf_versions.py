@@ -1,7 +1,5 @@
-"""`Protobuf` reads a legal change as Protobuf does, follows a move of Connect's, and needs no registry."""
+"""`Protobuf` reads a legal change as Protobuf does, and follows a move of Connect's."""
 
-import socket
-import time
 from itertools import count, product
 from random import Random
 from unittest.mock import Mock
@@ -16,6 +14,7 @@ from barnabas.serialization import (
     RegistryClient,
     RegistryUnavailable,
     Schema,
+    SchemaNotFound,
     header,
     message_indexes,
 )
@@ -25,7 +24,6 @@ from tests.sql.generated_topics import IMPORTS, protobuf_file
 
 CONTEXT = Context("t", "value")
 WITH_FAX, WITHOUT_FAX = "string fax = 1; string city = 2;", "string city = 1;"
-LOOKUPS = "barnabas.serialization.registry.protobuf_lookups"
 
 
 @pytest.fixture(scope="module")
@@ -163,46 +161,25 @@ def test_reading_needs_no_registry(absent, caplog):
     assert absent is None or not absent.mock_calls
 
 
-def test_a_silent_registry_costs_one_short_wait(monkeypatch, caplog):
-    monkeypatch.setattr(f"{LOOKUPS}.WAIT_MS", 100)
-    with socket.create_server(("127.0.0.1", 0)) as silent:
-        registry = RegistryClient(f"http://127.0.0.1:{silent.getsockname()[1]}", retries=0)
-        started = time.monotonic()
-        for n in range(100):
-            serde, data = Protobuf(registry, StringValue), header(1 + n % 5) + b"\2\x0e\n\3tea"
-            assert serde.deserialize_waits(data, CONTEXT) == (n == 0)
-            assert serde.deserialize(data, CONTEXT).value == "tea"
-        assert time.monotonic() - started < 5
-        assert not registry._lock.locked()
-    assert caplog.text.count("by field numbers, unchecked") == 5
-
-
-def test_a_move_is_noticed_after_an_outage(url, registry, monkeypatch):
+def test_a_record_is_read_only_after_an_outage_and_then_needs_no_registry(url, registry):
     class Failing(RegistryClient):
         def schema(self, *args, **options):
-            if next(requests) < 2:
+            if next(requests) != 1:
                 raise RegistryUnavailable("down")
             return super().schema(*args, **options)
 
-    def cities(number):
-        found = {serde.deserialize(data, CONTEXT).city for _ in range(number)}
-        time.sleep(0.01)
-        return found
-
-    requests, now_ms = count(), 0
-    monkeypatch.setattr(f"{LOOKUPS}.monotonic_ms", lambda: now_ms)
+    requests = count()
     data = version(registry, WITH_FAX)[1](fax="5", city="Oslo")
     serde = Protobuf(Failing(url, basic_auth="own:state"), version(registry, WITHOUT_FAX)[0])
-    for now_ms in (0, 1000, 31_000, 32_000):  # noqa: B007
-        assert cities(100) == {"5"}
-        assert not serde.deserialize_waits(data, CONTEXT)
-    now_ms = 70_000
-    assert any(cities(1) == {"Oslo"} for _ in range(1000))
-    assert next(requests) == 3
+    with pytest.raises(RegistryUnavailable):
+        serde.deserialize(data, CONTEXT)
+    for waits in (True, False):
+        assert serde.deserialize_waits(data, CONTEXT) == waits
+        assert serde.deserialize(data, CONTEXT).city == "Oslo"
 
 
-def test_an_unknown_schema_is_no_outage(registry):
+def test_a_record_of_an_unknown_schema_is_not_read(registry):
     data = version(registry, WITH_FAX)[1](fax="5", city="Oslo")
     serde = Protobuf(registry, version(registry, WITHOUT_FAX)[0])
-    assert serde.deserialize(header(999_999) + data[5:], CONTEXT).city == "5"
-    assert serde.deserialize(data, CONTEXT).city == "Oslo"
+    with pytest.raises(SchemaNotFound):
+        serde.deserialize(header(999_999) + data[5:], CONTEXT)

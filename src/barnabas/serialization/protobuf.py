@@ -28,9 +28,8 @@ class Protobuf(Generic[M]):
     are kept. A record of another message type raises `ValueError`. If Connect has generated the
     record's schema, and its columns have moved to each other's numbers, they are matched by name.
 
-    The first record of a schema waits up to 2 seconds for the registry. While that is down, records
-    are read unchecked if their message has the same place in its file as the class's. With None as
-    the registry, every record is read as the class.
+    The first record of each schema needs the registry. With None as the registry, every record is
+    read as the class, unchecked.
 
     Args:
         registry, options: As for `Avro`.
@@ -76,13 +75,13 @@ class Protobuf(Generic[M]):
         return self._writer.waits(context)
 
     def deserialize(self, data: bytes, context: Context, /) -> M:
-        """Decode `data` from the topic in `context`. May block for a schema's first record."""
+        """Decode `data` from the topic in `context`. May block, and raise `RegistryError`."""
         found, content = unframed(data, context, indexes=True)
         if not self._has_registry:
             return cast(M, self._kind.FromString(content))
         subject, path = self._writer.subject(context), message_path(data, context)
         known = self._lookup(subject, found)
-        parse = known.parsers.get(path) or known.parser(self._registry, subject, path, self._path)
+        parse = known.parsers.get(path) or known.parser(self._registry, subject, path)
         return cast(M, parse(content))
 
     def deserialize_waits(self, data: bytes, context: Context, /) -> bool:

@@ -434,8 +434,8 @@ class ProtobufConverter(RegistryConverter):
             return super()._register(topic, schema)
         subject, style = self.subject(topic, schema), self._style
         normalize = self.config["normalize.schemas"]
-        versions = []
-        for number in self.registry.numbers(subject, deleted=True):
+        versions, numbers = [], self.registry.numbers(subject, deleted=True)
+        for number in numbers:
             with suppress(DataError):  # The version is in another format, or can't be loaded.
                 versions.append(
                     self._file(self.registry.version(subject, number, self.form).schema)
@@ -461,6 +461,20 @@ class ProtobufConverter(RegistryConverter):
         if not self.config["auto.register.schemas"]:
             return find(style) or super()._register(topic, schema)
         text = self._described(schema, style, versions)
+        with suppress(schemas.SchemaNotFound):
+            found = self.registry.lookup(subject, text, normalize=normalize)
+            return schemas.Registered(found.id, text)
+        # Another task may give the same new numbers to other fields. Only one gets this version.
+        try:
+            after = max(numbers, default=0) + 1
+            number = self.registry.register(subject, text, normalize=normalize, version=after)
+            return schemas.Registered(number, text)
+        except schemas.RegistryUnavailable:
+            raise
+        except schemas.RegistryError:
+            if self.registry.numbers(subject, deleted=True) != numbers:
+                return self._register(topic, schema)
+        # Nobody was in between, so the registry takes no version, or it refuses the schema again.
         return schemas.Registered(self.registry.register(subject, text, normalize=normalize), text)
 
     def _described(

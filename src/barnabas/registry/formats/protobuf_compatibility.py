@@ -19,6 +19,15 @@ _SAME_ENCODING: Final = (
     {"fixed32", "sfixed32"},
     {"fixed64", "sfixed64"},
 )
+_WIDER: Final = {
+    "bool": ("int32", "int64", "uint32", "uint64", "enum"),
+    "enum": ("int32", "int64"),
+    "int32": ("int64", "enum"),
+    "uint32": ("int64", "uint64"),
+    "sint32": ("sint64",),
+    "string": ("bytes",),
+}
+"""For each type, the others with the same encoding that hold all of its values."""
 _MESSAGES: Final = ("message", "group")
 
 
@@ -78,6 +87,10 @@ class Comparison:
     def _field(self, reader: Any, writer: Any, place: str) -> Iterator[Problem]:
         mine, theirs = scalar_name(reader), scalar_name(writer)
         detail = f"the reader has {_type_of(reader)}, and the writer has {_type_of(writer)}"
+        is_cut = writer.label == FieldDescriptorProto.LABEL_REPEATED != reader.label
+        if is_cut and mine in ("string", "bytes", *_MESSAGES) and not self._lenient:
+            text = f"it is repeated only in the writer, so values are lost. {LENIENT_ALLOWS}"
+            yield Problem("FIELD_LABEL_CHANGED", place, text)
         if mine in _MESSAGES or theirs in _MESSAGES:
             if mine != theirs:
                 yield Problem("FIELD_KIND_CHANGED", place, detail)
@@ -90,12 +103,9 @@ class Comparison:
                 yield Problem("FIELD_NAMED_TYPE_CHANGED", place, detail)
         elif mine != theirs and not any({mine, theirs} <= each for each in _SAME_ENCODING):
             yield Problem("FIELD_SCALAR_KIND_CHANGED", place, detail)
-        elif (mine, theirs) == ("string", "bytes") and not self._lenient:
-            yield Problem(
-                "FIELD_SCALAR_KIND_CHANGED",
-                place,
-                f"{detail}, which may not be UTF-8. {LENIENT_ALLOWS}",
-            )
+        elif mine not in (theirs, *_WIDER.get(theirs, ())) and not self._lenient:
+            why = "which may not be UTF-8" if mine == "string" else "whose values may not fit"
+            yield Problem("FIELD_SCALAR_KIND_CHANGED", place, f"{detail}, {why}. {LENIENT_ALLOWS}")
         elif _is_required(reader) and self._lacks_values(reader, writer):
             detail = "the reader requires this field, and its enum lacks values of the writer"
             yield Problem("REQUIRED_ENUM_NARROWED", place, detail)

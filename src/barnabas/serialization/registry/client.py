@@ -190,11 +190,18 @@ class RegistryClient:
                 self._keep(self._unknown, key, (monotonic_ms(), unknown))
                 raise
 
-    def register(self, subject: str, schema: Schema, *, normalize: bool = False) -> int:
+    def register(
+        self, subject: str, schema: Schema, *, normalize: bool = False, version: int | None = None
+    ) -> int:
         """Return the id of `schema`, and add it to `subject` if needed.
 
-        With `normalize`, the registry normalizes the schema first.
+        With `normalize`, the registry normalizes the schema first. With `version`, it raises
+        `RegistryError` unless the schema has or gets that number, as after another's registration.
         """
+        if version is not None:
+            target = f"/subjects/{_quoted(subject)}/versions" + _normalize(normalize)
+            body = {**schema_body(schema), "version": version}
+            return self._rest.ask("POST", target, read_id, body)
         return self.registered(subject, schema, normalize=normalize).id
 
     def registered(self, subject: str, schema: Schema, *, normalize: bool = False) -> Registered:
