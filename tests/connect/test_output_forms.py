@@ -1,14 +1,16 @@
 """A connector keeps its form of output, whoever ran it; a new one under a Java name has Java's."""
 
+import asyncio
 import json
 import re
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from barnabas.connect import Record, forms
 from barnabas.connect.change_events import TRUNCATE_HEADER
 from barnabas.connect.plugins import Plugins
-from barnabas.connect.runtime import config_store, form_migration
+from barnabas.connect.runtime import config_store, form_migration, output_forms
 from barnabas.connect.runtime.connector_config import load
 from barnabas.connect.runtime.worker_config import WorkerConfig
 from barnabas.connect.testing import SinkHarness
@@ -194,3 +196,26 @@ def test_debeziums_sink_skips_deletes_and_truncates_only_if_asked(tmp_path, aske
             [Record("t", None, {"id": 1}), Record("t", None, headers=[(TRUNCATE_HEADER, True)])]
         )
     assert len(sink.reported) == stops
+
+
+@pytest.mark.parametrize("name", ["mysql.MySql", "mariadb.MariaDb", "postgresql.Postgres"])
+@pytest.mark.parametrize("history", ["new", "has run", "lossy"])
+def test_only_capture_that_has_run_or_asks_for_it_keeps_debeziums_losses(name, history):
+    safe = {"snapshot.on.schema.change": True}
+    lossy = {"snapshot.on.schema.change": False}
+    if "Postgres" not in name:
+        safe |= {"zero.date.handling.mode": "fail", "cascade.handling.mode": "fail"}
+        lossy |= {"zero.date.handling.mode": "null", "cascade.handling.mode": "warn"}
+    config = {"name": "c", "connector.class": f"io.debezium.connector.{name}Connector"}
+    config |= {"output.form": "java"} if history == "lossy" else {}
+    stored = {"c": [({}, {"pos": 4})] * (history == "has run"), output_forms.RECORDS: []}
+    offsets = Mock(
+        read=AsyncMock(side_effect=lambda owner, _: stored[owner]),
+        write=AsyncMock(side_effect=lambda owner, _, pairs: stored[owner].extend(pairs)),
+    )
+    for _start in range(2):
+        spec = load(config, WorkerConfig({}), Plugins())
+        kept = asyncio.run(output_forms.kept_defaults(Mock(offsets=offsets), spec))
+        task = load(config | kept, WorkerConfig({}), Plugins()).config
+        assert {key: task[key] for key in safe} == (safe if history == "new" else lossy)
+        stored["c"] = [({}, {"pos": 9})]

@@ -62,7 +62,10 @@ STOPS: Final = {
     "MySqlSource": _CAPTURE_STOPS,
     "SqlSource": f"a number that a double can't hold; {_NEW_FIELD}",
     "SqlSink": f"{_ROUNDS}; a delete or TRUNCATE that it can't apply; a null in a NOT NULL column",
-    "IcebergSink": f"{_ROUNDS}; {_TOMBSTONE}; a field without a column; a record without a route",
+    "IcebergSink": (
+        f"{_ROUNDS}; text such as 007 for a number (value.adjustments=convert converts it); "
+        f"{_TOMBSTONE}; a field without a column; a record without a route"
+    ),
     "ObjectStoreSink": _ROUNDS,
     "OpenSearchSink": _TOMBSTONE,
 }
@@ -97,7 +100,7 @@ class _Table:
 class Capture(_Table):
     """Change capture. MySQL's connector has only the Java form."""
 
-    java_defaults: ClassVar = {"snapshot.on.schema.change": False}
+    lossy_defaults: ClassVar = {"snapshot.on.schema.change": False}
     rounds_money = _IF_LOSSY
     debezium_types = _IN_JAVA  # `postgres/java_types.py`, and the settings that only it follows
     debezium_source_block = _IN_JAVA  # with `origin`, a snapshot's `txId`, marks for each table
@@ -149,7 +152,7 @@ class SqlSink(_Table):
 class Iceberg(_Table):
     """The Iceberg sink."""
 
-    java_defaults: ClassVar = {"value.adjustments": ("convert",)}
+    java_defaults: ClassVar = {"value.adjustments": ("epoch",)}
     java_column_types = _IN_JAVA  # and Java's rules for widening them
     required_columns = _IN_JAVA  # for required fields
     lenient_by_default = _IF_LOSSY  # skips tombstones; rounds and cuts values

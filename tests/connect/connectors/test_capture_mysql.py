@@ -66,7 +66,7 @@ def since(db, offsets, **config):
         return records
 
 
-def assert_log_and_snapshot_agree(db, offsets):
+def assert_log_and_snapshot_agree(db, offsets, **config):
     """The server's text is the oracle for the decoders of the log."""
 
     def shown(records):
@@ -87,7 +87,7 @@ def assert_log_and_snapshot_agree(db, offsets):
             key=lambda each: (each[0], each[3][0]),
         )
 
-    streamed, read = shown(since(db, offsets)), shown(since(db, ()))
+    streamed, read = shown(since(db, offsets, **config)), shown(since(db, (), **config))
     assert streamed
     for got, expected in zip(streamed, read, strict=True):
         assert got == expected
@@ -151,7 +151,35 @@ def test_odd_values_are_the_same_from_the_log_and_from_a_snapshot(db):
         *["CREATE INDEX functional ON t ((id + 1))"] * (not db.is_mariadb),
         f"INSERT INTO t (id, {', '.join(names)}) VALUES (1, {', '.join(columns.values())})",
     )
-    assert_log_and_snapshot_agree(db, offsets)
+    assert_log_and_snapshot_agree(db, offsets, zero_date_handling_mode="null")
+
+
+def test_a_zero_date_is_a_bad_record_unless_a_setting_asks_for_null(db):
+    columns = "a date, b datetime, c timestamp NULL, d date NOT NULL DEFAULT '1970-01-03'"
+    offsets = started(db, f"CREATE TABLE t (id int PRIMARY KEY, {columns})")
+    inserts = (f"INSERT INTO t (id, {name}) VALUES ({n}, 0)" for n, name in enumerate("abcd"))
+    db.run("SET sql_mode = ''", *inserts, "INSERT INTO t (id) VALUES (4)")
+    for start in (offsets, ()):
+        with db.capture(start) as source:
+            assert [each.key["id"] for each in db.read(source)] == [4]
+        assert ["zero.date.handling.mode=null" in str(e) for _, e in source.reported] == [True] * 4
+        for asked in ({"zero_date_handling_mode": "null"}, {"output_form": "java"}):
+            assert [each.value["after"] for each in since(db, start, **asked)] == [
+                {"id": n, "a": None, "b": None, "c": None, "d": 2} for n in range(5)
+            ]
+
+
+def test_a_cascade_that_is_not_logged_stops_the_task_unless_a_setting_accepts_it(db):
+    if db.server.has_vectors:
+        pytest.skip("this server logs cascades")
+    offsets = started(db, TABLE)
+    db.run(
+        "CREATE TABLE c (id int PRIMARY KEY, FOREIGN KEY (id) REFERENCES t (id) ON DELETE CASCADE)"
+    )
+    db.run("INSERT INTO t VALUES (1, 'a')")
+    for start in (offsets, ()):
+        assert "cascade.handling.mode=warn" in refusal(db, db.capture(start))
+    assert ids(since(db, offsets, cascade_handling_mode="warn")) == [("c", 1)]
 
 
 def test_mariadbs_addresses_and_uuids_are_as_it_prints_them(db):

@@ -292,3 +292,15 @@ def test_iceberg_resumes_where_a_restored_topic_diverges(tmp_path):
         sink.restart()
         sink.commit()
         assert [row["id"] for row in rows_of(sink)] == [0, 1, 2, 3]
+
+
+def test_under_javas_name_iceberg_reads_a_number_as_a_time_but_changes_no_text(tmp_path):
+    schema = Schema.struct({"id": Schema.INT32, "at": Schema.TIMESTAMP})
+    row = {"id": 7, "at": datetime(1970, 1, 1, 0, 0, 2, tzinfo=UTC)}
+    with javas(tmp_path, {}) as sink:
+        sink.put([Record("test", row, None, schema)])
+        sink.commit()
+        sink.put([{"id": "7", "at": 2000}, {"id": "007", "at": 2000}, {"id": 7, "at": 0.0001}])
+        sink.commit()
+        assert rows_of(sink) == [row, row]
+    assert [":convert" in str(e) for _, e in sink.reported] == [True] * 2

@@ -128,7 +128,8 @@ class Database:
         return self.server.run(*statements, database=self.name)
 
     def capture(self, offsets=(), **more):
-        config = self.server.capture(self.name, **{"include_schema_changes": "false", **more})
+        quiet = {"include_schema_changes": "false", "snapshot_on_schema_change": "false"}
+        config = self.server.capture(self.name, **(quiet | more))
         source = SourceHarness(config.pop("connector.class"), config)
         source.offsets = offsets
         return source

@@ -75,6 +75,15 @@ def _convert(kind: Type, _zone: tzinfo, value: Any) -> Any:
     return Decimal(value) if isinstance(value, str | bool) else value
 
 
+def _epoch(kind: Type, zone: tzinfo, value: Any) -> Any:
+    """The adjustment `epoch`: the part of `convert` that only changes the notation of a time."""
+    if kind.kind in _TIMES:
+        fits = as_number(value) * (1 if kind.kind == "date" else 1000) % 1 == 0
+    else:
+        fits = kind.kind in NUMBERS and isinstance(value, Date | Time | Timestamp)
+    return _convert(kind, zone, value) if fits else value
+
+
 def _as_time(kind: Type, zone: tzinfo, value: Any) -> Time | Timestamp | Interval:
     """Convert a value to the column's kind of time, ignoring its range and precision.
 
@@ -151,6 +160,7 @@ def _empty(kind: Type, zone: tzinfo, value: Any) -> Any:
 
 
 _STEPS: Final[dict[str, Callable[[Type, tzinfo, Any], Any]]] = {
+    "epoch": _epoch,
     "convert": _convert,
     "round": _round,
     "cut": _cut,

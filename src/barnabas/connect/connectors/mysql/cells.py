@@ -14,7 +14,7 @@ Streamed changes and snapshots can therefore share the conversion to Debezium's 
 | text, enum, set, json, uuid, inet4, inet6 | `str`                     |
 | bytes, binary, geometry, point, vector    | `bytes`                   |
 
-The zero date 0000-00-00 becomes None. Any other invalid date, such as 2024-02-00, stays text.
+An invalid date, such as 2024-02-00, stays text, and a date or time of all zeros is `ZERO_DATE`.
 Text that is not valid in its character set stays bytes. `types.py` refuses both, so that the
 settings for values that can't be converted apply to them.
 """
@@ -38,6 +38,7 @@ from barnabas.connect.connectors.mysql.decimals import decimal_reader
 Reader: TypeAlias = Callable[[bytes, int], tuple[Any, int]]
 """Decodes one value at an index in a row event's data. Returns the cell and the next index."""
 Decode: TypeAlias = Callable[[bytes], str]
+ZERO_DATE: Final = "0000-00-00"
 _DAY_US: Final = 86_400_000_000
 _EPOCH_DAY: Final = date(1970, 1, 1).toordinal()
 _FORMATS: Final = {"tinyint": "b", "smallint": "h", "int": "i", "bigint": "q"}
@@ -65,20 +66,20 @@ _AS_TEXT: Final[dict[str, Decode]] = {
 
 
 @lru_cache(maxsize=4096)
-def _day(year: int, month: int, day: int) -> int | str | None:
+def _day(year: int, month: int, day: int) -> int | str:
     try:
         # Python has no year 0, but the calendar repeats every 400 years.
         if year == 0 and month and day:
             return date(400, month, day).toordinal() - _EPOCH_DAY - 146_097
         return date(year, month, day).toordinal() - _EPOCH_DAY
     except ValueError:
-        return f"{year:04}-{month:02}-{day:02}" if year or month or day else None
+        return f"{year:04}-{month:02}-{day:02}"
 
 
-def _datetime_cell(day: int | str | None, micros: int) -> int | str | None:
+def _datetime_cell(day: int | str, micros: int) -> int | str:
     if isinstance(day, int):
         return day * _DAY_US + micros
-    return "0000-00-00 with a time" if day is None and micros else day
+    return f"{ZERO_DATE} with a time" if day == ZERO_DATE and micros else day
 
 
 def _number(column: Column) -> Reader:
@@ -149,12 +150,12 @@ def _temporal(column: Column) -> Reader:
         number -= 0x800000 << bits
         return -clock(-number, 1023) if number < 0 else clock(number, 1023)
 
-    def datetime(number: int) -> int | str | None:
+    def datetime(number: int) -> int | str:
         day = number >> (bits + 17) & 0x3FFFFF
         return _datetime_cell(_day(*divmod(day >> 5, 13), day & 31), clock(number, 31))
 
-    def timestamp(number: int) -> int | None:
-        return (number >> bits) * 1_000_000 + (number & fraction) * unit or None
+    def timestamp(number: int) -> int | str:
+        return (number >> bits) * 1_000_000 + (number & fraction) * unit or ZERO_DATE
 
     size, convert = {"time": (3, time), "datetime": (5, datetime), "timestamp": (4, timestamp)}[
         column.family
@@ -254,7 +255,7 @@ def _clock(text: bytes) -> int:
 
 
 @lru_cache(maxsize=4096)
-def _date(text: bytes) -> int | str | None:
+def _date(text: bytes) -> int | str:
     return _day(int(text[:4]), int(text[5:7]), int(text[8:10]))
 
 

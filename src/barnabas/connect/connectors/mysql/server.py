@@ -20,7 +20,7 @@ from barnabas.connect.connectors.mysql.columns import (
 )
 from barnabas.connect.connectors.mysql.connection import Connection, literal, pymysql
 from barnabas.connect.connectors.mysql.gtids import Gtids, parse_gtids
-from barnabas.connect.connectors.mysql.settings import SYSTEM_DATABASES
+from barnabas.connect.connectors.mysql.settings import CASCADES, SYSTEM_DATABASES
 from barnabas.connect.errors import ConnectError
 
 _SERVER_ERRORS: Final = range(1000, 2000)
@@ -229,8 +229,7 @@ class Server(Connection):
     def check_tables(self, names: Sequence[Name], warn: Callable[[str], object]) -> None:
         """Raise `ConnectError` if a captured table is not logged, or is system-versioned.
 
-        Also warn of tables with cascading foreign keys, if the server does not log cascaded
-        changes.
+        So does a cascading foreign key whose changes are not logged, unless a setting accepts that.
         """
         only, ignored = (set(filter(None, text.split(","))) for text in self._log_status()[2:4])
         for database in {each.database for each in names}:
@@ -254,10 +253,17 @@ class Server(Connection):
                 f" OR UPDATE_RULE IN ('CASCADE', 'SET NULL')) {one}"
             )
             if found := sorted({Name(*row) for row in cascading}.intersection(names)):
-                warn(
+                text = (
                     "This server does not log what foreign keys cascade, so copies miss those "
                     f"changes of: {', '.join(each.full_name for each in found[:20])}"
                 )
+                streams = self._config["snapshot.mode"] != "initial_only"
+                if streams and self._config[CASCADES] == "fail":
+                    raise ConnectError(
+                        f"{text}. Make those changes in the application, leave the tables out, or "
+                        f"accept the loss with {CASCADES}=warn"
+                    )
+                warn(text)
 
     def check_unversioned(self, name: Name) -> None:
         """Raise `ConnectError` if a table is system-versioned, which only MariaDB supports.

@@ -27,6 +27,8 @@ SSL_MODES: Final = {
 }
 """Maps the TLS modes of MySQL's and MariaDB's drivers to libpq's names, which the code uses."""
 
+ZERO_DATES: Final = "zero.date.handling.mode"
+CASCADES: Final = "cascade.handling.mode"
 SETTINGS: Final = (
     *SHARED,
     Setting("database.port", "int", 3306, "The server's port."),
@@ -125,9 +127,26 @@ SETTINGS: Final = (
     Setting(
         "snapshot.on.schema.change",
         "boolean",
-        False,
+        True,
         "Send the rows of a newly listed table, and send a table's rows again after DDL that "
         "alters them without an event. With false, the connector warns instead.",
+        lossy_default=False,
+    ),
+    Setting(
+        ZERO_DATES,
+        default="fail",
+        doc="What happens to the date 0000-00-00. fail makes its row a bad record. null sends "
+        "null, or in a NOT NULL column its default or 1970.",
+        choices=("fail", "null"),
+        lossy_default="null",
+    ),
+    Setting(
+        CASCADES,
+        default="fail",
+        doc="What happens if a captured table has a cascading foreign key whose changes the server "
+        "does not log. With warn, the task goes on without those changes.",
+        choices=("fail", "warn"),
+        lossy_default="warn",
     ),
     Setting(
         "include.schema.changes",

@@ -20,14 +20,15 @@ from barnabas.connect.connectors.capture.events import (
 from barnabas.connect.connectors.capture.kinds import GEOMETRY, POINT, Kind, named
 from barnabas.connect.connectors.capture.protection import Protection
 from barnabas.connect.connectors.capture.selection import chosen_key
-from barnabas.connect.connectors.mysql.cells import text_reader
+from barnabas.connect.connectors.mysql.cells import ZERO_DATE, text_reader
 from barnabas.connect.connectors.mysql.columns import INTEGERS, NOW, Column, TableInfo
-from barnabas.connect.connectors.mysql.settings import boolean_rules
+from barnabas.connect.connectors.mysql.settings import ZERO_DATES, boolean_rules
 from barnabas.connect.errors import DataError
 from barnabas.connect.schema import Schema
 from barnabas.connect.temporal import Date, Timestamp
 
 _EPOCH: Final = datetime(1970, 1, 1)
+_DATES: Final = ("date", "datetime", "timestamp")
 _WIDER: Final = {1: Schema.INT8, 2: Schema.INT16, 3: Schema.INT32, 4: Schema.INT32}
 _ENCODINGS: Final[dict[str, Callable[[bytes], bytes]]] = {
     "base64": base64.b64encode,
@@ -35,6 +36,9 @@ _ENCODINGS: Final[dict[str, Callable[[bytes], bytes]]] = {
     "hex": lambda data: data.hex().encode(),
 }
 _AS_NULL: Final = "event.converting.failure.handling.mode=warn sends it as null"
+_ZERO_AS_NULL: Final = (
+    f"{ZERO_DATES}=null sends it as null, or in a NOT NULL column as its default or 1970"
+)
 
 
 def source_schema(connector: str) -> Schema:
@@ -63,7 +67,8 @@ def source_schema(connector: str) -> Schema:
 def _of_calendar(convert: Callable[[int], Any]) -> Callable[[int | str], Any]:
     def parse(cell: int | str) -> Any:
         if isinstance(cell, str):
-            raise ValueError(f"{cell} is not a day of the calendar; {_AS_NULL}")
+            advice = _ZERO_AS_NULL if cell == ZERO_DATE else _AS_NULL
+            raise ValueError(f"{cell} is not a day of the calendar; {advice}")
         return convert(cell)
 
     return parse
@@ -93,7 +98,7 @@ def _zoned(digits: int) -> Kind:
     def parse(micros: int) -> str:
         return (_EPOCH + timedelta(0, 0, micros)).isoformat("T", "microseconds")[:length] + "Z"
 
-    return Kind(named("string", "time.ZonedTimestamp"), parse, "1970-01-01T00:00:00Z")
+    return Kind(named("string", "time.ZonedTimestamp"), _of_calendar(parse), "1970-01-01T00:00:00Z")
 
 
 def _shape(data: bytes) -> dict[str, Any]:
@@ -158,6 +163,10 @@ class Types:
         if kind is not None and declared.default is not None:
             with suppress(ValueError, ArithmeticError, DataError, struct.error):
                 default = self._default(column, kind, declared.default)
+        if kind is not None and column.family in _DATES and self._config[ZERO_DATES] == "null":
+            parse, zero = kind.parse, kind.empty if default is None else default
+            zero = None if column.nullable else zero
+            kind = kind._replace(parse=lambda cell: zero if cell == ZERO_DATE else parse(cell))
         if kind is not None and declared.comment:
             kind, facts = (
                 kind._replace(schema=kind.schema.replace(doc=declared.comment)),
@@ -168,7 +177,7 @@ class Types:
 
     def _default(self, column: Column, kind: Kind, text: str) -> Any:
         family = column.family
-        if text == NOW and family in ("date", "datetime", "timestamp"):
+        if text == NOW and family in _DATES:
             return kind.empty
         if family == "bit":
             return kind.parse(int(text.strip("b'"), 2))
@@ -177,7 +186,7 @@ class Types:
             return kind.parse(data.ljust(column.size, b"\0"))
         if family in ("json", "geometry", "point", "vector"):
             return None
-        if (cell := text_reader(column)(text.encode())) is None:
+        if (cell := text_reader(column)(text.encode())) == ZERO_DATE and family in _DATES:
             return None if column.nullable else kind.empty
         return kind.parse(logical.to_float32(cell) if kind.schema.type == "float32" else cell)
 
