@@ -297,6 +297,21 @@ def test_streams_is_reached_over_tls_with_a_login(broker, tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(
+    "options",
+    [
+        "-Xsecurity.protocol=SASL_PLAINTEXT -Xsasl.mechanism=PLAIN -Xsasl.username=a -Xsasl.password=b",
+        "--connect=http://ada:secret@127.0.0.1:1",
+    ],
+    ids=["cluster", "worker"],
+)
+def test_credentials_are_not_open_to_every_account(options):
+    with Broker() as broker, console(broker.bootstrap_servers, *options.split()) as api:
+        assert api.request("status", headers={"Authorization": ""})[0] == 401
+        assert api.request("status")[0] == 200
+
+
+@pytest.mark.slow
 def test_a_non_loopback_address_needs_a_login(broker):
     command = [*PROGRAM, "console", "-b", broker.bootstrap_servers, "--host", "0.0.0.0"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=120)

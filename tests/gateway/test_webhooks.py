@@ -156,7 +156,7 @@ def test_a_signature_stores_the_request_and_opens_nothing_else(broker, hooks, to
     kept = {"X-GitHub-Event": "push", "Origin": "https://github.example"}
     sent = kept | {"Host": "tunnel.example", "Authorization": basic("a"), "Cookie": "a=b"}
     sent |= github(body) | {"X-Hub-Signature": "sha1=00", "X-Shopify-Hmac-Sha256": "AA=="}
-    entry = f"github: {{topic: {topic}, key: {{header: X-GitHub-Event}}, $}}"
+    entry = f"github: {{topic: {topic}, key: {{header: X-GitHub-Event}}, keep_headers: '*', $}}"
     for passwords in ({}, {"ada": "secret"}):
         with gateway(broker.bootstrap_servers, webhooks=hooks(entry), passwords=passwords) as web:
             assert web.post(f"{path}?key=k&partition=9", body, sent).json["records"] == 1
@@ -169,6 +169,15 @@ def test_a_signature_stores_the_request_and_opens_nothing_else(broker, hooks, to
                 assert sent["X-Hub-Signature-256"][7:] not in answer.json["message"]
     found = [(e.key, e.value, dict(e.headers)) for e in stored(broker.bootstrap_servers, topic)]
     assert found == [(b"push", body, {k.lower(): v.encode() for k, v in kept.items()})] * 2
+
+
+def test_only_the_senders_headers_are_stored_by_default(broker, hooks, topic):
+    kept = {"x-github-event": "push", "content-type": "application/json", "user-agent": "Hookshot"}
+    sent = kept | github(b"{}") | {"X-From-Our-Proxy": "a secret", "X-Forwarded-For": "192.0.2.1"}
+    with gateway(broker.bootstrap_servers, webhooks=hooks(f"github: {{topic: {topic}, $}}")) as web:
+        assert web.post("/webhooks/github", b"{}", sent).status == 200
+    (found,) = stored(broker.bootstrap_servers, topic)
+    assert {name: value.decode() for name, value in found.headers} == kept
 
 
 def test_the_key_is_a_field_of_json_or_of_a_form(broker, hooks, topic, caplog):

@@ -1,6 +1,7 @@
 """`barnabas console`."""
 
 import os
+import secrets
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
@@ -166,15 +167,14 @@ def command(
     if name in others or len(others) < len(clusters):
         raise Failure("Two clusters have the same name.", Exit.USAGE)
     config = replace(config, others=[_other(config, *each) for each in others.items()])
-    # Only `barnabas dev` sets `streams_folder`, and its credentials guard nothing of value.
-    is_open = not (login or cluster_logins or config.streams_folder)
+    advice, is_open = "", is_loopback(host) and not (login or cluster_logins)
     if is_open and any(map(_has_credentials, (config, *config.others))):
-        note(
-            "warning: the console has no login, so every user of this machine can act with its "
-            "Kafka credentials; set BARNABAS_CONSOLE_LOGIN=USER:PASSWORD, or use --cluster-logins"
-        )
+        # Without a login, every account of this machine could act with those credentials.
+        config = replace(config, login=f"console:{(password := secrets.token_hex(16))}")
+        advice = f"\nLog in as console, with the password {password}"
+        advice += "\nTo choose a login, set BARNABAS_CONSOLE_LOGIN=USER:PASSWORD."
     try:
-        run(lambda stop: serve(config, stop, lambda address: click.echo(f"Console: {address}")))
+        run(lambda stop: serve(config, stop, lambda at: click.echo(f"Console: {at}{advice}")))
     except (CannotStart, ConsoleError) as error:
         raise Failure(str(error), Exit.CANNOT_START) from None
     except ValueError as error:
@@ -205,7 +205,8 @@ def _clients(bootstrap: str, cluster_logins: bool) -> tuple[_Settings, _Settings
 
 
 def _has_credentials(config: ConsoleConfig) -> bool:
-    return any(
+    urls = (config.connect_url, config.schema_registry, *config.streams_urls)
+    return any("@" in (each or "") for each in urls) or any(
         name.startswith(("sasl.", "ssl.key")) or name in LOGIN_NAMES for name in config.admin
     )
 

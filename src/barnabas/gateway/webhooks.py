@@ -32,6 +32,7 @@ from barnabas.gateway.messages import Reply, Request
 from barnabas.gateway.producing import NewRecord, Stored
 from barnabas.gateway.webhook_sources import Sources
 from barnabas.host.clock import monotonic_ms, wall_ms
+from barnabas.operations.apply.webhook_topic import chosen_size_limit
 from barnabas.operations.apply.webhooks import MAX_MESSAGE_BYTES, PAYLOAD_BYTES, Webhook
 from barnabas.security.settings import client_security
 from barnabas.security.webhook_signatures import SIGNATURE_HEADER, BadSignature, verify
@@ -197,9 +198,8 @@ async def _lift_limit(admin: Admin, topic: str) -> bool:
     """Let a topic take the largest events, unless a limit is set. Return whether it takes them."""
     resource, name = ConfigResource(ResourceType.TOPIC, topic), "max.message.bytes"
     with suppress(*CLIENT_ERRORS):  # The login may lack the rights.
-        entry = (await admin.describe_configs([resource]))[resource][name]
-        if not entry.is_default:
-            return entry.value == str(MAX_MESSAGE_BYTES)
+        if limit := await chosen_size_limit(admin, topic):
+            return limit == str(MAX_MESSAGE_BYTES)
         change = ConfigChange(name, AlterOp.SET, str(MAX_MESSAGE_BYTES))
         await admin.incremental_alter_configs({resource: [change]})
         _log.warning("For a large event, %s now has %s=%s.", topic, name, change.value)

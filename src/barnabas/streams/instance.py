@@ -37,6 +37,7 @@ from concurrent.futures import Future
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, replace
 from importlib.util import find_spec
+from pathlib import Path
 from typing import Final, TypeVar
 
 from barnabas import Admin, AdminError, Health
@@ -45,6 +46,7 @@ from barnabas.client.errors import ClientError
 from barnabas.client.sentry import capture
 from barnabas.extras import install_hint
 from barnabas.host import open_ports
+from barnabas.host.files.private import close_to_others
 from barnabas.host.net.announcements import (
     STREAMS_FOLDER,
     StreamsFailure,
@@ -219,6 +221,8 @@ class Instance:
                 persistent=application.persistent,
             )
             stack.callback(directory.close)
+            # The stores have the topics' records, which other accounts could read past the ACLs.
+            close_to_others(Path(application.state_root).resolve())
             setting, task = application.settings.streams.steps_event_loop, application.settings.task
             hides = hides_loop(setting, application.plan, task, shares_loop=self._shares_loop)
             options = WorkerOptions(

@@ -6,12 +6,14 @@ import re
 import signal
 import subprocess
 import sys
+from base64 import b64encode
 from contextlib import suppress
 from pathlib import Path
 from urllib.request import Request, urlopen
 
 import pytest
 
+from barnabas import load_properties
 from tests.support.node import BARNABAS
 from tests.support.waiting import eventually
 
@@ -73,6 +75,10 @@ class Dev:
     def console(self, operation):
         url = self.shows(r"Console: (\S+)", self.count("Console: ") or 1)
         headers = {"Content-Type": "application/json", "X-Requested-With": "barnabas"}
+        if self.count("Log in to the console as admin"):
+            settings = load_properties(self.shows(r"export BARNABAS_CLIENT_CONFIG=(\S+)"))
+            password = re.search('password="(.*?)"', settings["sasl.jaas.config"])[1]
+            headers["Authorization"] = f"Basic {b64encode(f'admin:{password}'.encode()).decode()}"
         with urlopen(Request(f"{url}api/{operation}", b"{}", headers)) as response:
             return json.load(response)
 

@@ -8,6 +8,7 @@ import subprocess
 import pytest
 
 from barnabas.sync import Admin
+from tests.console.running import Console
 from tests.gateway.running import Gateway, stored
 from tests.launch.dev.running import real
 from tests.support.node import BARNABAS
@@ -80,6 +81,24 @@ def test_a_program_runs_once_each_refusals_line_is_added(dev):
     assert [each.value for each in stored(dev.address, "in")] == [b"1"]
 
 
+@pytest.mark.release
+@real
+def test_the_console_and_the_worker_need_logins(dev):
+    dev.write("barnabas.yaml", SINK)
+    dev.start("--secure", f"--connect-port={(port := free_port())}")
+    admin_file = dev.shows(r"export BARNABAS_COMMAND_CONFIG=(\S+)")
+    assert Console(dev.shows(r"Console: (\S+)")).request("topics")[0] == 401
+    eventually(lambda: "RUNNING" in str(dev.console("connectors")), ignoring=OSError)
+    assert Gateway(f"http://localhost:{port}").get("/connectors").status == 401
+    variables = os.environ | {"BARNABAS_COMMAND_CONFIG": admin_file}
+    assert b"copy" in subprocess.check_output([*BARNABAS, "connect", "list"], env=variables)
+
+
+SINK = """
+name: shop
+topics: {out: }
+connectors: {copy: {connector.class: FileStreamSink, topics: out, file: out.txt}}
+"""
 REGISTER = """
 import os
 from barnabas.serialization import Avro, RegistryClient

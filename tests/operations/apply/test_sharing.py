@@ -219,6 +219,22 @@ def test_a_webhooks_topic_is_made_and_takes_the_largest_events(tmp_path, barnaba
     assert sizes == {"a": 26, "b": 0, "c": 26}
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("brokers_limit", [5000, 50 << 20])
+def test_the_brokers_own_limit_stays_on_a_webhooks_topic(tmp_path, barnabas, brokers_limit):
+    hook = "{scheme: github, secret: {env: HOOK}}"
+    with Broker({"message.max.bytes": brokers_limit}) as broker:
+        broker.create_topic("a")
+        settings = {"bootstrap.servers": broker.bootstrap_servers}
+        shop, *_ = checkouts(tmp_path, barnabas, settings)
+        shop.deploy(
+            f"{{name: shop, topics: {{b: }}, webhooks: {{a: {hook}, b: {hook}, c: {hook}}}}}"
+        )
+        with Admin(settings) as each:
+            found = each.describe_configs([ConfigResource(ResourceType.TOPIC, n) for n in "abc"])
+    assert [int(has["max.message.bytes"].value) for has in found.values()] == [brokers_limit] * 3
+
+
 @pytest.mark.release
 def test_a_backup_has_the_owners(tmp_path, barnabas, plain):
     shop, blog, _ = checkouts(tmp_path, barnabas, plain)

@@ -224,18 +224,21 @@ def test_settings_refused_in_a_file_are_refused_at_run_time(name: str) -> None:
     "sasl.oauthbearer.allow.unverified.audience", "sasl.oauthbearer.allow.unverified.issuer"
 )
 @pytest.mark.parametrize("claim", ["audience", "issuer"])
-def test_an_unverified_claim_can_be_forbidden(claim: str) -> None:
+def test_an_unverified_claim_must_be_allowed(claim: str) -> None:
     oauth = default_properties("/data") | {
         "listener.security.protocol.map": "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
         "sasl.enabled.mechanisms": "OAUTHBEARER",
         "sasl.oauthbearer.jwks.endpoint.url": "file:///keys.json",
+        "sasl.oauthbearer.expected.audience": "kafka",
+        "sasl.oauthbearer.expected.issuer": "idp",
     }
     switch, expected = (
         f"sasl.oauthbearer.allow.unverified.{claim}",
         f"sasl.oauthbearer.expected.{claim}",
     )
     assert not check(oauth).errors
+    del oauth[expected]
     assert not check(oauth | {switch: "true"}).errors
-    assert not check(oauth | {switch: "false", expected: "x"}).errors
-    (error,) = check(oauth | {switch: "false"}).errors
-    assert expected in error
+    for given in ({}, {switch: "false"}):
+        (error,) = check(oauth | given).errors
+        assert f"needs {expected}, or {switch}=true" in error

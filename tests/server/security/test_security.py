@@ -251,6 +251,7 @@ def test_the_first_login_after_a_key_rotation_succeeds(tmp_path):
         "SASL_SSL",
         sasl_enabled_mechanisms="OAUTHBEARER",
         sasl_oauthbearer_jwks_endpoint_url=jwks.as_uri(),
+        sasl_oauthbearer_expected_issuer="idp",
         sasl_oauthbearer_expected_audience="kafka",
     )
     with Broker(settings) as broker:
@@ -578,6 +579,7 @@ def test_changed_token_checks_and_mapping_rules_reach_an_open_listener(tmp_path,
         "SASL_SSL",
         sasl_enabled_mechanisms="OAUTHBEARER",
         sasl_oauthbearer_jwks_endpoint_url=(tmp_path / "keys").as_uri(),
+        sasl_oauthbearer_expected_issuer="idp",
         sasl_oauthbearer_expected_audience="kafka",
     )
     with Broker(settings) as broker:

@@ -21,6 +21,13 @@ def write_private(path: Path, text: str, mode: int = 0o600) -> None:
     replace(new, path)
 
 
+def close_to_others(path: Path) -> None:
+    """Keep an existing file or directory from other accounts, as `closed_to_others` describes."""
+    with suppress(OSError):
+        if not path.is_symlink() and (mode := path.stat().st_mode) & stat.S_IRWXO:
+            path.chmod(stat.S_IMODE(mode) & ~0o077)
+
+
 @contextmanager
 def closed_to_others(paths: Iterable[Path] = ()) -> Iterator[None]:
     """Keep `paths`, and all that this process creates during the block, from other accounts.
@@ -32,9 +39,7 @@ def closed_to_others(paths: Iterable[Path] = ()) -> Iterator[None]:
         os.umask(before)
     try:
         for path in paths:
-            with suppress(OSError):
-                if not path.is_symlink() and (mode := path.stat().st_mode) & stat.S_IRWXO:
-                    path.chmod(stat.S_IMODE(mode) & ~0o077)
+            close_to_others(path)
         yield
     finally:
         os.umask(before)

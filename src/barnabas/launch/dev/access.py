@@ -6,6 +6,7 @@ for good, but here the same data runs with and without `--secure`.
 
 import hmac
 import json
+import secrets
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -40,6 +41,9 @@ class Access:
         self.admin: dict[str, str] = {}
         self.admin_file = self._folder / ADMIN_FILE
         self.connectors_file = self._folder / "connectors.json"
+        self.connect_auth_file = self._folder / "connect.auth"
+        self.connect_login = f"admin:{secrets.token_hex(16)}" if secure else None
+        """The login of the worker's REST API, as USER:PASSWORD."""
         self._passwords: dict[str, str] = {}
 
     def node_arguments(self, port: int) -> list[str]:
@@ -53,13 +57,17 @@ class Access:
         write_private(path := self._folder / "node.properties", dump(changed))
         return [*arguments, f"--config={path}"]
 
-    def node_is_at(self, address: str, registry: str | None) -> None:
-        """Write the admin's file."""
+    def node_is_at(self, address: str, registry: str | None, connect: str | None) -> None:
+        """Write the admin's files. `barnabas connect` looks for the worker's login beside them."""
         self.admin = {"bootstrap.servers": address} | ({URL: registry} if registry else {})
         if self._secure:
             self.admin |= load_properties(str(write_admin_file(self._folder, address)))
             self.admin |= {"basic.auth.credentials.source": "SASL_INHERIT"} if registry else {}
         write_private(self.admin_file, dump(self.admin))
+        if login := self.connect_login:
+            write_private(self.connect_auth_file, login)
+            worker = {"connect.url": connect or "", "connect.user": login}
+            write_private(self._folder / "connect.properties", dump(worker))
 
     def variables(self, program: str | None = None) -> dict[str, str]:
         """The variables that name a program's file, or by default the admin's."""

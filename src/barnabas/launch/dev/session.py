@@ -28,6 +28,7 @@ from barnabas.host.clock import monotonic_ms
 from barnabas.host.credentials.environment import BOOTSTRAP_VARIABLE, CLIENT_CONFIG
 from barnabas.host.net.announcements import STREAMS_FOLDER, STREAMS_STATE
 from barnabas.host.system.shell import set_variable
+from barnabas.launch.companions import CONSOLE_LOGIN
 from barnabas.launch.dev import data
 from barnabas.launch.dev.access import COMMAND_CONFIG, Access, advice_for
 from barnabas.launch.dev.events import JSON_LOG, Entry
@@ -52,7 +53,10 @@ _ADDRESSES: Final = {
     "gateway": "BARNABAS_GATEWAY_URL",
     "connect": "BARNABAS_CONNECT_URL",
 }
-_OF_OTHER_CLUSTERS: Final = (CLIENT_CONFIG, COMMAND_CONFIG, "BARNABAS_APPLY", *_ADDRESSES.values())
+_WORKER: Final = "BARNABAS_CONSOLE_CONNECT"
+_OF_OTHER_CLUSTERS: Final = (
+    *(CLIENT_CONFIG, COMMAND_CONFIG, "BARNABAS_APPLY", _WORKER, *_ADDRESSES.values()),
+)
 """Variables that the user may have set for another cluster. The programs must not reach that one."""
 _ORIGINS: Final = "BARNABAS_GATEWAY_ORIGINS"
 _CLASSES: Final = ("connector.class", ".type", ".converter")
@@ -226,7 +230,7 @@ class Session:
     async def _work(self, client: AsyncExitStack) -> None:
         await self._is_up.wait()
         os.environ[BOOTSTRAP_VARIABLE] = address = f"{HOST}:{self._port}"
-        self._access.node_is_at(address, self._urls.get("registry"))
+        self._access.node_is_at(address, self._urls.get("registry"), self._urls.get("connect"))
         cluster = self._cluster = await self._connect(client)
         self.application = read_file(self._options.file, secure=self._options.secure)
         self._read_dotenv()
@@ -242,6 +246,8 @@ class Session:
                 set_variable(name, self._access.admin_file) for name in self._access.variables()
             )
             self._say("\n  ".join(["To be its admin in another terminal:", *lines]))
+            if not os.environ.get(CONSOLE_LOGIN):
+                self._say("Log in to the console as admin, with the password in that file.")
         self._say_unwatched()
         while True:
             wanted = self._services() | self._programs()
@@ -372,7 +378,7 @@ class Session:
             return
         for name in sorted(self._failed_connectors):
             self._failed_connectors.remove(name)  # It may fail again before the worker responds.
-            if await restart_failed(HOST, port, name):
+            if await restart_failed(HOST, port, name, self._access.connect_login):
                 self._say(f"Restarting {name}.")
             else:
                 self._failed_connectors.add(name)
@@ -405,10 +411,7 @@ class Session:
         commands = {
             "registry": ["registry", "start", *logins],
             "gateway": ["gateway", "--local-readers", *logins],
-            "console": [
-                "console",
-                *([f"--connect={self._urls.get('connect')}"] * bool(connectors)),
-            ],
+            "console": ["console", *([] if os.environ.get(CONSOLE_LOGIN) else logins)],
         }
         variables = {STREAMS_FOLDER: str(self._options.data / data.URLS)}
         variables |= self._access.variables() if self._options.secure else {}
@@ -417,6 +420,11 @@ class Session:
             for name, command in commands.items()
             if name in ports
         }
+        if "console" in runs and connectors and (url := self._urls.get("connect")):
+            if login := self._access.connect_login:
+                url = url.replace("://", f"://{login}@")
+            own = variables | {_WORKER: url}
+            runs["console"] = runs["console"]._replace(variables=own)
         if "gateway" in runs and (origins := self._dotenv.get(_ORIGINS)):
             runs["gateway"] = runs["gateway"]._replace(variables=variables | {_ORIGINS: origins})
         # A secured gateway finds its webhooks, with their logins, in the cluster.
@@ -437,6 +445,7 @@ class Session:
             f"--set=plugin.path={','.join(files)}",
             f"--set=offset.storage.file.filename={self._options.data / data.OFFSETS}",
             f"--set=listeners={self._urls['connect']}" if "connect" in self._urls else "--no-rest",
+            *[f"--set=rest.auth.file={self._access.connect_auth_file}"] * self._options.secure,
         ]
         sources = sources_of(self._folder, " ".join(files))
         return Run(command, variables, sources, (configs, self.application.name), log=("stderr",))

@@ -44,6 +44,7 @@ from barnabas.operations.apply.state import (
     try_password,
     visible_acls,
 )
+from barnabas.operations.apply.webhook_topic import chosen_size_limit
 from barnabas.operations.apply.wishes import with_spec
 from barnabas.operations.escaping import printable
 from barnabas.operations.exits import Exit, Failure
@@ -182,6 +183,11 @@ class Applier:
             self._cluster, state.configs, services=self._prune
         )
         state.queues = {queue: await self._plan_queue(queue) for queue in spec.queues}
+        sets_limit = any(each.get("message.max.bytes") for each in spec.configs.values())
+        for topic, needed in spec.webhook_topics.items():
+            existing = topic if topic in state.topics else None
+            if needed and not (sets_limit or await chosen_size_limit(self._admin, existing)):
+                state.webhook_configs[topic] = needed
         if not self._is_alone:
             acls = state.acls or await visible_acls(self._admin)
             state.ownership = await self._ownership(with_spec(self._wishes, spec, state), acls)

@@ -180,16 +180,15 @@ def _changed(plan: Plan, spec: Spec, state: State) -> Iterator[Thing]:
 def _webhook_topics(plan: Plan, spec: Spec, state: State) -> None:
     """Create the topics that webhooks write, and give them the configs that nobody else does."""
     of_queues = {t.name: t for each in state.queues.values() for t in each.new_topics}
-    for name, needed in spec.webhook_topics.items():
+    for name in spec.webhook_topics:
+        needed = state.webhook_configs.get(name, {})
         resource, is_missing = ConfigResource(ResourceType.TOPIC, name), name not in state.topics
         if is_missing and name not in spec.topics:
             new = of_queues.get(name) or NewTopic(name, -1, -1, {})
             plan.new_topics.append(replace(new, configs={**needed, **new.configs}))
             plan.lines += [f"+ topic {name}: for its webhook"] * (name not in of_queues)
         elif not (is_missing or plan.ownership.holder(Thing(TOPIC, name))):
-            for key in (
-                needed.keys() - state.configs[resource] - spec.configs.get(resource, {}).keys()
-            ):
+            for key in needed.keys() - spec.configs.get(resource, {}).keys():
                 plan.lines.append(_difference(f"topic {name}", key, None, needed[key]))
                 change = ConfigChange(key, AlterOp.SET, needed[key])
                 plan.configs.setdefault(resource, []).append(change)
@@ -208,7 +207,7 @@ def _topics(plan: Plan, spec: Spec, state: State, prune: bool) -> None:
             plan.problems.append(f"{name} is internal: only brokers create it and set its size.")
         elif has is None:
             given = spec.configs[ConfigResource(ResourceType.TOPIC, name)]
-            given = {**spec.webhook_topics.get(name, {}), **given}
+            given = {**state.webhook_configs.get(name, {}), **given}
             if name in made_by_queues:
                 given = {**made_by_queues[name].configs, **given}
             configs = {key: value for key, value in given.items() if value is not None}

@@ -82,6 +82,8 @@ class State:
     quotas: dict[Entity, dict[str, float]] = field(default_factory=dict)
     queues: dict[NewQueue, QueuePlan] = field(default_factory=dict)
     """What each of the file's queues lacks."""
+    webhook_configs: dict[str, dict[str, str]] = field(default_factory=dict)
+    """The configs that webhooks need on their topics, and that nobody has chosen otherwise."""
     access: Access = field(default_factory=Access)
     owners: Owners = field(default_factory=Owners)
     ownership: Ownership = field(default_factory=lambda: Ownership(Wishes(), Record(), (), {}))

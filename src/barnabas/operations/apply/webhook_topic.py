@@ -54,3 +54,18 @@ async def write_webhooks(cluster: Cluster, changes: Mapping[str, Webhook | None]
     entries = [(n.encode(), msgspec.json.encode(h) if h else None) for n, h in changes.items()]
     if entries:
         await write_entries(cluster, entries, TOPIC, {"cleanup.policy": "compact"})
+
+
+async def chosen_size_limit(admin: Admin, topic: str | None) -> str | None:
+    """Return the `max.message.bytes` that is set for a webhook's topic, or on the brokers.
+
+    Only a limit that nobody has chosen may be raised. None stands for a topic that is yet to be made.
+    """
+    if topic is not None:
+        name = "max.message.bytes"
+        found = await admin.describe_configs([ConfigResource(ResourceType.TOPIC, topic)])
+    else:  # A login that may not read the brokers' configs knows of no limit.
+        name, brokers = "message.max.bytes", (await admin.describe_cluster()).brokers
+        resources = [ConfigResource(ResourceType.BROKER, str(each.id)) for each in brokers]
+        found = await partial_results(admin.describe_configs(resources, [name]))
+    return next((has[name].value for has in found.values() if not has[name].is_default), None)

@@ -18,6 +18,14 @@ MAX_MESSAGE_BYTES: Final = PAYLOAD_BYTES + (1 << 20)
 _MECHANISMS: Final = (*MECHANISMS, "PLAIN")
 _MECHANISM: Final = "SCRAM-SHA-512"
 _KEYS: Final = ("topic", "scheme", "secret", "key", "keep_headers", "user", "password", "mechanism")
+_SENDERS_HEADERS: Final = {
+    "github": "x-github-*",
+    "stripe": "stripe-*",
+    "shopify": "x-shopify-*,shopify-*",
+    "slack": "x-slack-*",
+    "standard": "webhook-*,svix-*",
+}
+"""The headers that are kept by default. Any other could be a secret that a proxy has added."""
 _NAME: Final = re.compile(r"(?!\.\.?$)[\w.-]{1,249}", re.ASCII)
 
 
@@ -66,7 +74,8 @@ def read_webhook(file: Document, name: str, node: Node, passwords: bool) -> Webh
     password = read_secret(file, given["password"]) if passwords and "user" in given else None
     key = _key(file, given["key"]) if "key" in given else {}
     login = texts.get("user"), password, mechanism
-    kept = ",".join(file.texts(given["keep_headers"])) if "keep_headers" in given else "*"
+    usual = f"content-type,user-agent,{_SENDERS_HEADERS[scheme]}"
+    kept = ",".join(file.texts(given["keep_headers"])) if "keep_headers" in given else usual
     if SIGNATURE_HEADER.search(f"{kept},{key.get('header')}"):
         raise file.error(node, f"{name} can't store a signature, with which readers could post.")
     return Webhook(name, topic, scheme, keys, key.get("field"), key.get("header"), *login, kept)

@@ -239,16 +239,14 @@ def _check(config: BrokerConfig, listener: str) -> None:
 def _check_oauth(settings: dict[str, str]) -> None:
     """Validate the OAUTHBEARER settings of a listener.
 
-    An expected audience or issuer is required only if its `allow.unverified` switch is set to
-    false. Kafka also requires it when the switch is unset, but older properties files lack these
-    switches.
+    A provider may sign the tokens of other tenants and services with the same keys. So an expected
+    audience and issuer are required, unless their `allow.unverified` switches are set.
     """
     provider_tls(settings)
     for switch, expected in (
         ("sasl.oauthbearer.allow.unverified.audience", "sasl.oauthbearer.expected.audience"),
         ("sasl.oauthbearer.allow.unverified.issuer", "sasl.oauthbearer.expected.issuer"),
     ):
-        if settings.get(switch, "").strip().lower() == "false" and not settings.get(
-            expected, ""
-        ).strip(" ,"):
-            raise SecurityConfigError(f"{switch} is false, so OAUTHBEARER needs {expected}")
+        is_waived = settings.get(switch, "").strip().lower() == "true"
+        if not (is_waived or settings.get(expected, "").strip(" ,")):
+            raise SecurityConfigError(f"OAUTHBEARER needs {expected}, or {switch}=true")

@@ -63,7 +63,7 @@ function listPage() {
   const internal = h("input", { type: "checkbox", onchange: () => body.reload() });
   let stores = new Set();
   // This reads the configs of every topic, so the list neither waits for it nor repeats it.
-  api("stores").then((names) => (stores = new Set(names)), () => {});
+  api("stores").then((names) => (stores = new Set(names)), (error) => toast(`Event stores are not marked. ${error.message}`, true));
   const columns = [
     ["Name", (topic) => [link("topics", topic.name), stores.has(topic.name) && [" ", badge("Event store", "")]], "", (topic) => topic.name],
     ["State", (topic) => badge(...HEALTH[topic.severity]), "", (topic) => -topic.severity],
