@@ -86,7 +86,6 @@ class StreamsConfig:
     deployment_check_strict: bool = False
     allow_orphaned_state: bool = False
     allow_changed_stores: str = ""
-    allow_split_keys: bool = False
     application_server: str | None = None
     http_listener: str | None = None
     http_auth_file: str | None = None

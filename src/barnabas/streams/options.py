@@ -27,6 +27,7 @@ class TaskOptions(TypedDict, total=False):
     production_exception_handler: _Handler
     errors_dead_letter_queue_topic_name: str | None
     late_records_topic_name: str | None
+    allow_split_keys: bool
     statestore_cache_max_bytes: int
     window_idle_close_ms: int | timedelta | None
     timestamp_skew_max_ms: int | timedelta
@@ -59,7 +60,6 @@ class StreamsOptions(TaskOptions, ProducerOptions, ConsumerOptions, total=False)
     deployment_check_strict: bool
     allow_orphaned_state: bool
     allow_changed_stores: str
-    allow_split_keys: bool
     application_server: str | int | None
     http_listener: str | int | None
     http_auth_file: str | PathLike[str] | None

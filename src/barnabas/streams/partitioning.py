@@ -230,7 +230,7 @@ class Placement:
         hashes = fitting_hashes({name: keys}, count, group.hashes)
         if hashes != group.hashes:
             group.hashes, group.due_ms = hashes, 0
-        if MURMUR2 not in hashes and not self._access.settings.streams.allow_split_keys:
+        if MURMUR2 not in hashes and not self._access.settings.task.allow_split_keys:
             kept = group.strays.setdefault(name, set())
             kept.update(islice(strays, max(SAMPLE_RECORDS // count - len(kept), 0)))
             group.unverified = True

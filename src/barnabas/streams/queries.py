@@ -10,6 +10,7 @@ from barnabas.streams.errors import StoreNotAvailable, UnknownStore
 from barnabas.streams.partitioning import HASHES, MURMUR2
 from barnabas.streams.task import TaskState
 from barnabas.streams.topology.plan import SubTopology, TopologyPlan
+from barnabas.streams.topology.state.keys import IS_QUERY
 from barnabas.streams.topology.state.spec import StoreSpec
 from barnabas.streams.topology.state.stores import ValueAndTimestamp
 from barnabas.streams.worker import Worker
@@ -80,8 +81,9 @@ def stores_of(plan: TopologyPlan) -> dict[str, tuple[SubTopology, StoreSpec]]:
 def _result(store: Any, query: Query) -> Any:
     if query.method is None:
         return None
-    found = getattr(store, query.method)(*query.arguments, **query.keywords)
-    return list(islice(found, query.limit)) if isinstance(found, Iterator) else found
+    with IS_QUERY.set(True):
+        found = getattr(store, query.method)(*query.arguments, **query.keywords)
+        return list(islice(found, query.limit)) if isinstance(found, Iterator) else found
 
 
 def run_query(worker: Worker, query: Query) -> QueryResult:

@@ -1,7 +1,6 @@
 """Results do not depend on batches, restarts, or the form in which equal values were made."""
 
 import base64
-import logging
 from dataclasses import dataclass, field, make_dataclass
 from datetime import timedelta
 from random import Random
@@ -13,10 +12,12 @@ from barnabas.serialization.base import Context
 from barnabas.streams import (
     Record,
     StreamsBuilder,
+    StreamsError,
     TimeWindows,
     TopologyTestDriver,
     log_and_continue,
 )
+from barnabas.streams.queries import Query, _result
 from barnabas.streams.topology.batches import RecordColumns
 from barnabas.streams.topology.config import TaskConfig
 from barnabas.streams.topology.engine.executor import TaskExecutor
@@ -123,16 +124,35 @@ def test_sets_and_sorted_dicts_have_one_form():
     assert data == b'{"a":null,"b":{"x":%d,"y":0.1}}' % 2**70
 
 
-@pytest.mark.parametrize("sort_keys", [False, True])
-def test_dict_keys_in_two_orders_are_one_key_or_are_reported(sort_keys, caplog):
+TWO_ORDERS = {"in": {"a": 1, "b": 2}}, {"in": {"b": 2, "a": 1}}
+
+
+def counting_dicts(*, sort_keys=False, **settings):
     builder = StreamsBuilder()
     grouped = builder.stream("in", **JSON).group_by(lambda _, v: v, key=Json(sort_keys=sort_keys))
     grouped.count(store="counts")
-    with TopologyTestDriver(builder.build()) as driver, caplog.at_level(logging.WARNING):
-        for key in ({"in": {"a": 1, "b": 2}}, {"in": {"b": 2, "a": 1}}):
+    return TopologyTestDriver(builder.build(), **settings)
+
+
+@pytest.mark.parametrize(
+    ("options", "counts"), [({"sort_keys": True}, [2]), ({"allow_split_keys": True}, [1, 1])]
+)
+def test_dict_keys_in_two_orders_are_sorted_or_split_on_request(options, counts):
+    with counting_dicts(**options) as driver:
+        for key in TWO_ORDERS:
             driver.input_topic("in").pipe("k", key)
-        assert len(list(driver.store("counts").all())) == 2 - sort_keys
-    assert ("Json(sort_keys=True)" in caplog.text) != sort_keys
+        assert [count for _, count in driver.store("counts").all()] == counts
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_dict_keys_in_two_orders_stop_the_application(restarts):
+    with counting_dicts(processing_exception_handler=log_and_continue) as driver:
+        _result(driver.store("counts"), Query("counts", "get", (TWO_ORDERS[1],)))
+        driver.input_topic("in").pipe("k", TWO_ORDERS[0])
+        if restarts:
+            driver.restart()
+        with pytest.raises(StreamsError, match="in two orders"):
+            driver.input_topic("in").pipe("k", TWO_ORDERS[1])
 
 
 class Deployed:

@@ -46,6 +46,8 @@ class TaskConfig:
     A record that is further ahead goes to the deserialization handler. None means no limit,
     or an hour if the user has set a handler other than `log_and_continue`.
     """
+    allow_split_keys: bool = False
+    """Whether to go on if equal keys may be in two partitions, or may have different bytes."""
 
     @property
     def keys_as_read(self) -> bool:

@@ -3,22 +3,26 @@
 Stores, joins and partitioning all compare keys by their bytes. That matters in two cases:
 
 - A dict's fields are serialized in the dict's own order, because sorting them would move existing
-  keys to other partitions. `watching_field_order` warns if the same fields occur in two orders.
+  keys to other partitions. `watching_field_order` refuses the same fields in two orders.
 - A serde may serialize a key differently than it did when the key was stored. `migrate_keys` moves
   such entries to their new bytes.
 """
 
 from collections.abc import Iterator
+from contextvars import ContextVar
 from dataclasses import replace
 from itertools import islice
 from typing import Any, Final
 
 from barnabas.serialization.base import SerializationError
+from barnabas.streams.topology.errors import ProgramError
 from barnabas.streams.topology.serdes import Codec
 from barnabas.streams.topology.state.layouts import DATA, SegmentedLayout
 from barnabas.streams.topology.state.stores import CachedStore, StateStore
 from barnabas.telemetry import get_logger
 
+IS_QUERY: Final = ContextVar("is_query", default=False)
+"""The key of an interactive query sets no order, so that a reader can't stop the application."""
 _MAX_ORDERS: Final = 1_000
 _SAMPLE: Final = 256
 _MAX_MOVES: Final = 200_000
@@ -27,27 +31,23 @@ _log = get_logger("barnabas.streams")
 
 
 def watching_field_order(keys: Codec, store: str) -> Codec:
-    """Wrap a key codec so that it warns, once, if dict keys have the same fields in two orders."""
+    """Wrap a key codec so that it raises `ProgramError` at a dict's fields in a second order."""
     encode = keys.encode
     known: set[tuple[Any, ...]] = set()
     first: dict[frozenset[Any], tuple[Any, ...]] = {}
-    warned = False
 
     def look(value: Any) -> None:
-        nonlocal warned
         if type(value) is dict and (order := tuple(value)) not in known:
-            if warned or len(known) >= _MAX_ORDERS:
-                return
-            known.add(order)
-            if (other := first.setdefault(frozenset(order), order)) != order:
-                warned = True
-                _log.warning(
-                    "Keys of store %r have their fields in two orders, %r and %r. Keys are "
-                    "compared by their bytes, so equal dicts count as different keys. Build them "
-                    "in one order, or use a dataclass or Json(sort_keys=True) wherever they are "
-                    "written.",
-                    *(store, other, order),
+            if (other := first.get(frozenset(order), order)) != order:
+                raise ProgramError(
+                    f"Keys of store {store!r} have their fields in two orders, {other!r} and "
+                    f"{order!r}, so equal dicts would count as different keys. Build them in one "
+                    "order, or use Json(sort_keys=True) wherever they are written, and reset the "
+                    "application. To go on as it is, set allow.split.keys=true."
                 )
+            if len(known) < _MAX_ORDERS and not IS_QUERY.get():
+                known.add(order)
+                first[frozenset(order)] = order
         for each in value.values() if type(value) is dict else value:
             if type(each) in (dict, list, tuple):
                 look(each)

@@ -152,7 +152,7 @@ class StoreSpec:
             caching: Whether the task allows caches.
         """
         keys = bind(self.key, config, topic, "key")
-        if keys.keeps_field_order:
+        if keys.keeps_field_order and not config.allow_split_keys:
             keys = watching_field_order(keys, self.name)
         values = bind(self.value, config, topic, "value")
         if self.kind == "versioned":
