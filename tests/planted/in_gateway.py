@@ -24,6 +24,14 @@ BUGS = (
         (SIGNED,),
     ),
     Bug(
+        "a webhook stores all headers by default",
+        "Every reader of the topic learns a secret that a proxy has added.",
+        "operations/apply/webhooks.py",
+        "{_SENDERS_HEADERS[scheme]}",
+        "*",
+        ("tests/gateway/test_webhooks.py::test_only_the_senders_headers_are_stored_by_default",),
+    ),
+    Bug(
         "a webhook's signature is stored",
         "Every reader of the topic can post an event again, as another.",
         "gateway/webhooks.py",

@@ -1,7 +1,6 @@
 """`barnabas console`."""
 
 import os
-import secrets
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
@@ -27,6 +26,7 @@ from barnabas.console.config import ConsoleConfig
 from barnabas.console.errors import ConsoleError
 from barnabas.host import run
 from barnabas.host.net.announcements import STREAMS_FOLDER
+from barnabas.host.random_ import HostRandom
 from barnabas.launch import logs
 from barnabas.operations.exits import Exit, Failure
 from barnabas.operations.properties_file import load_properties
@@ -170,7 +170,7 @@ def command(
     advice, is_open = "", is_loopback(host) and not (login or cluster_logins)
     if is_open and any(map(_has_credentials, (config, *config.others))):
         # Without a login, every account of this machine could act with those credentials.
-        config = replace(config, login=f"console:{(password := secrets.token_hex(16))}")
+        config = replace(config, login=f"console:{(password := HostRandom().bytes(16).hex())}")
         advice = f"\nLog in as console, with the password {password}"
         advice += "\nTo choose a login, set BARNABAS_CONSOLE_LOGIN=USER:PASSWORD."
     try:

@@ -119,7 +119,9 @@ def stores_and_webhooks(seen, _chance):
     """The ordinary requests of an event store's client, and of GitHub."""
     Path("secret").write_text("s")
     Path("barnabas.yaml").write_text(
-        "webhooks: {github: {secret: {file: secret}, key: {field: a}, keep_headers: [c*, x-*]}}"
+        "webhooks:\n"
+        "  github: {secret: {file: secret}, key: {field: a}, keep_headers: [c*, x-*]}\n"
+        "  usual: {scheme: github, secret: {file: secret}}\n"
     )
     variables = {"BARNABAS_GATEWAY_WEBHOOKS": str(Path("barnabas.yaml").resolve())}
     with patch.dict(os.environ, variables), Node("gateway") as node:
@@ -137,6 +139,9 @@ def stores_and_webhooks(seen, _chance):
             signature = f"sha256={hmac.digest(b's', body, 'sha256').hex()}"
             headers = {"X-Hub-Signature-256": signature, "X-GitHub-Event": "push"}
             sender.post(f"github/{name}", "github", "/webhooks/github", body, headers)
+        signature = f"sha256={hmac.digest(b's', b'{}', 'sha256').hex()}"
+        headers |= {"X-Hub-Signature-256": signature, "X-From-Proxy": "a", "User-Agent": "Hookshot"}
+        sender.post("usual headers", "usual", "/webhooks/usual", b"{}", headers)
 
 
 def records(seen, chance):

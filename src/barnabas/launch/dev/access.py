@@ -6,7 +6,6 @@ for good, but here the same data runs with and without `--secure`.
 
 import hmac
 import json
-import secrets
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -15,6 +14,7 @@ from typing import Final
 from barnabas.client.cluster import Cluster
 from barnabas.host.credentials.environment import CLIENT_CONFIG
 from barnabas.host.files.private import write_private
+from barnabas.host.random_ import HostRandom
 from barnabas.launch.dev.data import CONFIGS, NODE
 from barnabas.launch.node_config import StartOptions, node_properties
 from barnabas.launch.secure import ADMIN_FILE, secured, write_admin_file
@@ -42,7 +42,7 @@ class Access:
         self.admin_file = self._folder / ADMIN_FILE
         self.connectors_file = self._folder / "connectors.json"
         self.connect_auth_file = self._folder / "connect.auth"
-        self.connect_login = f"admin:{secrets.token_hex(16)}" if secure else None
+        self.connect_login = f"admin:{HostRandom().bytes(16).hex()}" if secure else None
         """The login of the worker's REST API, as USER:PASSWORD."""
         self._passwords: dict[str, str] = {}
 
