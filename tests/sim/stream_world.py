@@ -4,7 +4,7 @@ import asyncio
 import pickle
 import struct
 import zlib
-from collections import defaultdict
+from collections import Counter, defaultdict
 from functools import partial
 
 from barnabas.client.admin.api import Admin
@@ -24,6 +24,7 @@ from barnabas.streams.topology.batches import RecordColumns
 from barnabas.streams.topology.state.backend import MemoryBackend
 from barnabas.streams.worker import Worker, WorkerOptions
 from barnabas.testing.sim import SimWorld
+from barnabas.wire.apis import API
 from barnabas.wire.errors import ErrorCode
 from tests.server.controller.members import Member
 from tests.sim.node_host import CONTROLLER_PORT, DATA, PORT, NodeHost
@@ -218,6 +219,14 @@ class StreamWorld:
             return found
 
         return await self.client(read())
+
+    def requests(self):
+        """How many requests of each API the nodes have answered."""
+        found = Counter()
+        for listener in (each for host in self.nodes for each in host.node.listeners):
+            for (key, _), entry in listener.table.items():
+                found[API[key].name] += entry.count
+        return found
 
     async def rows(self, topic):
         """(key, value), partition after partition."""

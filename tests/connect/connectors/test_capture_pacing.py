@@ -1,4 +1,4 @@
-"""Capture pauses between the polls of a busy log, and never for light traffic or a backlog."""
+"""Capture pauses between the polls of steady traffic, and never for a lone change or a backlog."""
 
 from itertools import cycle
 from types import SimpleNamespace
@@ -12,28 +12,29 @@ from tests.interop.mysql import servers
 from tests.support.waiting import eventually
 
 
-def pause(monkeypatch, records, limit=100, *, backlog=False, passed=0):
-    now, waits = [0], []
+def pauses(monkeypatch, *polls, interval=100, backlog=False):
+    """The pause after each poll, which is its time, its records, and whether that was all."""
+    now, found = [0], []
     monkeypatch.setattr(pacing, "monotonic_ms", lambda: now[0])
-    pacer = pacing.Pacer(
-        {"poll.pause.max.ms": limit}, SimpleNamespace(backlog=backlog, wait=waits.append)
-    )
-    pacer.emptied(records)
-    now[0] += passed
-    assert pacer.wait() == round(1000 * sum(waits))
-    return round(1000 * sum(waits))
+    context = SimpleNamespace(backlog=backlog, wait=lambda _seconds: None)
+    pacer = pacing.Pacer({"gather.ms": interval}, context)
+    for now[0], records, is_all in polls:
+        pacer.polled([None] * records, is_all=is_all)
+        found.append(pacer.wait())
+    return found
 
 
-def test_the_pause_follows_the_load_up_to_its_limit(monkeypatch):
-    assert [pause(monkeypatch, n) for n in (0, 9, 40, 5000)] == [0, 0, 40, 100]
-    assert [pause(monkeypatch, 5000, limit) for limit in (0, 500, 1000)] == [0, 500, 1000]
-    assert pause(monkeypatch, 4, 1000) == 0
-    assert [pause(monkeypatch, 40, passed=ms) for ms in (30, 50)] == [10, 0]
-    assert pause(monkeypatch, 5000, backlog=True) == 0
+def test_only_steady_traffic_is_polled_once_in_each_interval(monkeypatch):
+    steady = (0, 4, True), (10, 4, True), (115, 40, True), (220, 0, True), (500, 4, True)
+    assert pauses(monkeypatch, *steady) == [0, 100, 100, 0, 0]
+    assert pauses(monkeypatch, *steady, interval=0) == [0] * 5
+    assert pauses(monkeypatch, *steady, backlog=True) == [0] * 5
+    in_parts = (0, 4, False), (1, 0, True), (10, 4, False), (11, 0, True), (111, 9, False)
+    assert pauses(monkeypatch, *in_parts) == [0, 0, 0, 100, 0]
 
 
 def test_a_longer_pause_than_a_second_is_refused():
-    (setting,) = (each for each in settings.SHARED if each.name == "poll.pause.max.ms")
+    (setting,) = (each for each in settings.SHARED if each.name == "gather.ms")
     assert setting.parse("1000") == 1000
     with pytest.raises(ValueError, match="more than 1000"):
         setting.parse("1001")
@@ -44,7 +45,11 @@ def test_a_longer_pause_than_a_second_is_refused():
 @pytest.mark.parametrize("server", [Postgres, servers.MariaDb])
 @pytest.mark.parametrize(
     ("config", "longest"),
-    [({"poll_pause_max_ms": "7"}, 0.007), ({"poll_interval_ms": "1000"}, 0.1)],
+    [
+        ({"gather_ms": "9"}, 0.009),
+        ({"poll_pause_max_ms": "7"}, 0.007),
+        ({"poll_interval_ms": "1000"}, 0.1),
+    ],
 )
 def test_both_sources_follow_only_their_own_setting(monkeypatch, server, config, longest):
     monkeypatch.setattr(pacing, "monotonic_ms", lambda: 0)

@@ -3,7 +3,7 @@
 A *run* lasts until the task stops or fails; `task` starts a new one after an error. All calls to
 the sink happen in the task's thread. The consumer fetches only `prefetch.bytes` ahead of `put`,
 which bounds memory when a sink is slow. A `BulkSink` gets the batches that have already arrived in
-one call. The task never waits for more, so that adds no delay.
+one call. Under steady traffic, they arrive together once in each `gather.ms`.
 
 For each partition, `_positions` is the offset after the last record passed to `put`, and
 `_committed` is the offset that the consumer group has. A commit takes these steps:
@@ -81,6 +81,7 @@ The number of topics bounds the tables that one transaction locks.
 _CONSUMER: Final = {
     "allow.auto.create.topics": "false",
     "auto.offset.reset": "earliest",
+    "gather.ms": "60",
     "isolation.level": "read_committed",
     "metadata.max.age.ms": "30000",
 }

@@ -230,12 +230,13 @@ SHARED: Final = (
         minimum=1,
     ),
     Setting(
-        "poll.pause.max.ms",
+        "gather.ms",
         "long",
         100,
-        "The longest pause between the polls of a busy log, up to 1000. It saves processor time.",
+        "The time between polls under steady traffic, up to 1000. It saves processor time.",
         minimum=0,
         maximum=1000,
+        aliases=("poll.pause.max.ms",),
     ),
     *lists("table", "column"),
     Setting(

@@ -72,10 +72,6 @@ from barnabas.host.clock import monotonic_ms, wall_ms
 
 _SAMPLE_MS: Final = 1000
 _LONGEST_POLL_MS: Final = 200
-_SHORTEST_POLL_MS: Final = 100
-"""A task that has caught up polls no more often than this, unless `poll.pause.max.ms` is lower.
-Waking up and sending cost more than a small transaction does. A lone change is still sent at once.
-"""
 _RECOVERY: Final = ("recovery", "schema_only_recovery")
 
 
@@ -320,7 +316,7 @@ class MySqlSource(SourceBase):
             closing(Assembler(self._changes.history.find_prepared))
         )
         self._status_ms = self._sampled_ms = monotonic_ms()
-        self._pacer = Pacer(config, self.context, _SHORTEST_POLL_MS)
+        self._pacer = Pacer(config, self.context)
         self._goal = self._sample = self._server.status()
         return self._dump
 
@@ -388,7 +384,7 @@ class MySqlSource(SourceBase):
                 progress.commit(transaction, BinlogPosition.of(dump.file, dump.pos), dump.created)
                 self._sending = None
             if (event := dump.read(wait_s)) is None:
-                self._pacer.emptied(len(records))
+                self._pacer.polled(records, is_all=assembler.open is None)
                 break
             try:
                 ended = assembler.feed(event, dump.file)
