@@ -52,11 +52,11 @@ def regrouped(step=lambda value: value):
     [
         (copying, {}, (False, True, 10_000, 10)),
         (copying, {"isolation.level": "read_uncommitted"}, (False, False, 10_000, 10)),
-        (counting, {}, (True, True, 46_000, 200)),
+        (counting, {}, (True, True, 46_000, 2_000)),
         (counting, AT_LEAST_ONCE, (False, True, 10_000, 10)),
-        (counting, {"commit.interval.ms": 30_000}, (True, True, 75_000, 200)),
-        (counting, {"session.timeout.ms": 1_200_000}, (True, True, 900_000, 200)),
-        (counting, {"isolation.level": "read_uncommitted"}, (True, False, 46_000, 200)),
+        (counting, {"commit.interval.ms": 30_000}, (True, True, 75_000, 2_000)),
+        (counting, {"session.timeout.ms": 1_200_000}, (True, True, 900_000, 2_000)),
+        (counting, {"isolation.level": "read_uncommitted"}, (True, False, 46_000, 2_000)),
         (
             counting,
             {"transaction.timeout.ms": 5_000, "producer.linger.ms": 1},

@@ -180,8 +180,11 @@ class Settings:
                 )
         if streams.exactly_once and "linger.ms" not in self.of_producer:
             # Results become visible with the commit, which sends them all. Earlier requests would
-            # only cost processor time.
-            producer = replace(producer, linger_ms=2 * EXACTLY_ONCE_COMMIT_INTERVAL_MS)
+            # only cost processor time. The limit is for read_uncommitted readers, in case commits
+            # are rare. A full batch or a full buffer is still sent at once.
+            linger_ms = 2 * MAX_COMMIT_INTERVAL_MS
+            timeout = producer.delivery_timeout_ms + linger_ms
+            producer = replace(producer, linger_ms=linger_ms, delivery_timeout_ms=timeout)
         return replace(self, streams=streams, producer=producer, extends_timeout=extends)
 
     def transactional(self, transactional_id: str) -> ProducerConfig:
@@ -350,8 +353,10 @@ def _with_clients(
     consumer = merged(consumer, committed, reading, scoped["consumer."])
     if streams.exactly_once:
         consumer |= committed
-    main = consumer_settings(merged(consumer, scoped["main.consumer."]), {})
-    restore = consumer_settings(merged(consumer, scoped["restore.consumer."], committed), {})
+    main = consumer_settings(merged({"gather.ms": 60}, consumer, scoped["main.consumer."]), {})
+    # A global table that gathered could be older than the records that look it up.
+    restoring = merged(consumer, {"gather.ms": 0}, scoped["restore.consumer."], committed)
+    restore = consumer_settings(restoring, {})
     defaults = {"linger.ms": 10, "batch.size": 256 << 10, "transaction.timeout.ms": 10_000}
     producer = producer_settings(merged(defaults, writing, scoped["producer."]), {})
     _check(streams, main.config, producer.producer)

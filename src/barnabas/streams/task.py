@@ -345,6 +345,8 @@ class Task:
             if executor.buffered(topic):
                 self._idle_since.pop(topic, None)
             now, idle_ms = self._clock.monotonic_ms(), context.settings.streams.max_task_idle_ms
+            if idle_ms:  # Records that came in time may still be gathering on the broker.
+                idle_ms += context.settings.main.consumer.gather_ms
             if more or now - self._idle_since.setdefault(topic, now) < idle_ms:
                 wait_for.append(topic)
         return wait_for, any_more

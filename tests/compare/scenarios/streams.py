@@ -190,6 +190,22 @@ def bad_records(seen, chance):
             seen.count(f"node/{what}", number, noise=100)
 
 
+def _requests(seen, node):
+    """The Fetch and Produce requests of a backlog, and of a run without input."""
+    builder = StreamsBuilder()
+    builder.stream("live", **SERDES).group_by_key().count().to_stream().to("counted", **SERDES)
+    node.create("live", "counted")
+    with Producer(**node.client) as producer:
+        producer.send_many("live", [b"1"] * 500, keys=[b"%d" % n for n in range(500)])
+    settings = {"application_id": "live", "processing_guarantee": "exactly_once_v2"}
+    for name in ("a backlog", "no input"):
+        before = node.traffic()
+        KafkaStreams(builder.build(), **node.client, **settings).run(until_drained=True)
+        made = node.traffic() - before
+        for api, noise in (("Fetch", 100), ("Produce", 5), ("EndTxn", 3)):
+            seen.count(f"{name}/{api} requests", made[f"{api} requests"], noise=noise)
+
+
 def defaults(seen, chance):
     """What an application does that sets nothing."""
     with seen.attempt("window without grace"):
@@ -224,3 +240,4 @@ def defaults(seen, chance):
             app = KafkaStreams(builder.build(), **node.client, application_id="long", **patient)
             app.run(until_drained=True)
             seen.checked("long session", len(node.records("count")), right=2)
+        _requests(seen, node)
