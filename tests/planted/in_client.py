@@ -12,8 +12,25 @@ TRANSACTION = "tests/client/producer/test_transaction_core.py::"
 ADMIN = "tests/client/admin/test_progress.py::"
 KNOWN = "tests/client/test_known_nodes.py::test_"
 SILENT = "tests/client/test_silent_brokers.py::test_"
+STEADY = "tests/client/test_gathering.py::test_"
 
 BUGS = (
+    Bug(
+        "a reader that gathers waits with a backlog",
+        "With small fetch limits, it reads one response in each interval.",
+        "client/fetching/rounds.py",
+        "not self._asked and core.may_be_behind(now)",
+        "not self._asked and core.jumped",
+        (STEADY + "a_backlog_does_not_wait",),
+    ),
+    Bug(
+        "a quiet node's record overtakes those that are gathering",
+        "A join misses a row that was written before its record.",
+        "client/fetching/rounds.py",
+        "        elif self.found:\n",
+        "        elif False:\n",
+        (STEADY + "a_quiet_nodes_record_does_not_wait_and_overtakes_no_earlier_one",),
+    ),
     Bug(
         "a running program takes the file of another cluster",
         "That cluster's password goes to the old address.",

@@ -52,7 +52,7 @@ def test_a_record_runs_only_its_own_task(settings):
         builder.stream("in", **JSON).group_by_key().count().to_stream().to("out", **JSON)
         await sim.create("in", 24)
         await sim.create("out", 1)
-        sim.instance(builder.build(), settings).start()
+        sim.instance(builder.build(), settings | {"gather.ms": 0}).start()
         await sim.settle()
         slices.clear()
         for _ in range(50):

@@ -70,6 +70,25 @@ def test_an_idle_application_writes_nothing(settings):
     StreamWorld().run(scenario)
 
 
+def test_gathering_takes_nothing_from_max_task_idle_ms():
+    async def scenario(sim):
+        for topic in ("early", "late", "out"):
+            await sim.create(topic, 1)
+        builder = StreamsBuilder()
+        builder.stream("early").merge(builder.stream("late")).to("out")
+        app = sim.instance(builder.build(), {"gather.ms": 600, "max.task.idle.ms": 200}).start()
+        await sim.until(lambda: app.running, "it runs")
+        for number in range(1, 40):
+            for topic, time in (("late", 2 * number), ("early", 2 * number + 7)):
+                await sim.send(topic, [(b"k", b"%d" % time)], timestamps_ms=time)
+            await asyncio.sleep(0.05)
+        await sim.settle()
+        times = [int(value) for _, value in await sim.rows("out")]
+        assert times == sorted(times) != []
+
+    StreamWorld().run(scenario)
+
+
 def test_a_global_table_gathers_only_if_its_own_consumer_is_told_to():
     for given, expected in (
         ({}, (60, 0)),
