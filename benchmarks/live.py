@@ -31,6 +31,10 @@ from benchmarks.frames import CLIENT_ID, PRODUCE_VERSION, Topic
 
 RATE = 500
 PACED_RECORDS = 1_000
+GATHER_MS = 24
+"""For a consumer that gathers."""
+DEFAULT_GATHER_MS = 60
+"""That of sinks and Streams."""
 KEYS = 10_000
 WAIT_SECONDS = 60
 IN_FLIGHT = 100
@@ -118,10 +122,15 @@ def stamped() -> bytes:
     )
 
 
-def p99_ms(arrivals: Iterable[tuple[bytes, int]]) -> float:
-    """The latency of `stamped` values, each with the `monotonic_ns` of its arrival."""
+def delays(arrivals: Iterable[tuple[bytes, int]]) -> dict[str, float]:
+    """The latency in ms of `stamped` values, each with the `monotonic_ns` of its arrival."""
     waits = sorted(at - int(_SENT.search(value)[1]) for value, at in arrivals)
-    return waits[len(waits) * 99 // 100] / 1e6
+    return {"median": waits[len(waits) // 2] / 1e6, "p99": waits[len(waits) * 99 // 100] / 1e6}
+
+
+def gathering_on_the_broker(interval_ms: int, prefix: str = "") -> dict[str, str]:
+    """The settings with which a consumer of Kafka's makes the trade of `gather.ms`."""
+    return {f"{prefix}fetch.min.bytes": "1000000", f"{prefix}fetch.max.wait.ms": str(interval_ms)}
 
 
 class Feeder:
@@ -152,7 +161,7 @@ def confluent_at_end(address: str, topic: str, partitions: int) -> confluent_kaf
 
 @contextmanager
 def watched(address: str, topic: Topic, count: int) -> Iterator[list[tuple[bytes, int]]]:
-    """Let confluent-kafka read the `count` records that the block causes, for `p99_ms`."""
+    """Let confluent-kafka read the `count` records that the block causes, for `delays`."""
     arrivals: list[tuple[bytes, int]] = []
 
     def read() -> None:

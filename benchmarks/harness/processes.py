@@ -3,6 +3,7 @@
 import contextlib
 import os
 import signal
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -33,8 +34,12 @@ def _cpu_seconds(folder: Path) -> float:
 
 
 def cpu_seconds(pid: int) -> float:
-    """User and system time so far."""
-    return sum(map(_cpu_seconds, _family(pid)))
+    """User and system time so far. A light round takes only a few of the ticks that /proc counts."""
+    seconds = 0.0
+    for each in _family(pid):
+        with contextlib.suppress(OSError):
+            seconds += time.clock_gettime(~int(each.name) << 3 | 2)  # as clock_getcpuclockid(3)
+    return seconds
 
 
 def compiler_seconds(pid: int) -> float:
@@ -60,7 +65,7 @@ def connections(pid: int) -> int:
 
 
 def per_cpu_second(count: int, seconds: float) -> float:
-    """A rate. A tiny round may take less than the one clock tick that Linux can show."""
+    """A rate. A tiny round counts as one clock tick."""
     return count / max(seconds, 1 / os.sysconf("SC_CLK_TCK"))
 
 

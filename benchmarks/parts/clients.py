@@ -73,7 +73,7 @@ def measure(run: Run) -> None:
     run.result.conditions.peer = f"{peer_version()}, {live_clients.aiokafka_version()}"
     with running(make_node("barnabas", run.folder)) as target, contextlib.ExitStack() as stack:
         for partitions in (12, 1_000):
-            live_clients.measure(run, target, run.size(partitions))
+            live_clients.measure(run, target, run.size(partitions), gathers=partitions == 12)
         senders, readers = (
             {name: stack.enter_context(_client(target, name)) for name in names}
             for names in ([*SENDING, "confluent_produce"], [*READING, "confluent_consume"])

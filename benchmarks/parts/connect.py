@@ -91,7 +91,7 @@ def _copying(target: Target, worker: WorkerProcess, converter: str, folder: Path
 class LiveSink:
     """A sink that stays up, and writes live traffic to a file."""
 
-    def __init__(self, target: Target, worker: WorkerProcess, folder: Path) -> None:
+    def __init__(self, target: Target, worker: WorkerProcess, folder: Path, **more: str) -> None:
         self.address, self.worker, self.pid = target.address, worker, worker.process.pid
         self.topic, self.size = target.topic(12, empty=True), 0
         self.file = folder / f"{self.topic.name}.out"
@@ -101,7 +101,7 @@ class LiveSink:
             "topics": self.topic.name,
         }
         converters = {"key.converter": STRING, "value.converter": STRING}
-        create_connector(worker, self.topic.name, config | converters)
+        create_connector(worker, self.topic.name, config | converters | more)
         wait(self.file.exists)
 
     def backlog(self, count: int) -> Values:
@@ -131,7 +131,7 @@ class LiveSink:
             before, sending = processes.cpu_seconds(self.pid), pool.submit(feeder.send, count)
             wait(has_all, 0.001)
             sending.result()
-        return {**self._cost(count, before), "p99": live.p99_ms(arrivals)}
+        return {**self._cost(count, before), **live.delays(arrivals)}
 
     def _cost(self, count: int, before: float) -> Values:
         return {
@@ -145,6 +145,13 @@ def _live(run: Run, target: Target, workers: Workers) -> None:
     run.compare([cpu_figure("sink, backlog")], sides, Work(BACKLOG_RECORDS, warm_up_seconds=120))
     sides = {name: worker_side(it.worker, it.paced) for name, it in sinks.items()}
     run.compare(paced_figures("sink, paced"), sides, Work(live.PACED_RECORDS))
+    delete_connector(workers["Java"], sinks["Java"].topic.name)
+    same_trade = live.gathering_on_the_broker(live.DEFAULT_GATHER_MS, "consumer.override.")
+    sinks["Java"] = LiveSink(target, workers["Java"], run.folder, **same_trade)
+    sinks["Java"].backlog(1)  # until it has joined its group
+    sides["Java"] = worker_side(workers["Java"], sinks["Java"].paced)
+    work = Work(live.PACED_RECORDS, warm_up_seconds=10, warm_up_count=live.RATE // 2)
+    run.compare(paced_figures("sink, paced, at equal delay")[:2], sides, work)
     for sink in sinks.values():
         delete_connector(sink.worker, sink.topic.name)
 

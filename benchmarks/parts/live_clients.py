@@ -42,7 +42,11 @@ def cpu_figure(title: str) -> Figure:
 
 def paced_figures(title: str) -> list[Figure]:
     """The figures of a row at `live.RATE`."""
-    return [cpu_figure(title), Figure(f"{title}: p99", "ms", "p99", lower_is_better=True)]
+    return [
+        cpu_figure(title),
+        Figure(f"{title}: median delay", "ms", "median", lower_is_better=True),
+        Figure(f"{title}: p99", "ms", "p99", lower_is_better=True),
+    ]
 
 
 class Program:
@@ -91,10 +95,10 @@ def backlog(
     )
 
 
-def follow(target: Target, topic: Topic, client: Program, count: int) -> Values:
+def follow(target: Target, topic: Topic, client: Program, count: int, gather_ms: int = 0) -> Values:
     first, *others = ends(target, topic)
     feeder = live.Feeder(target.address, topic.name)
-    client.ask(target.address, topic.name, count, [first - 1, *others])
+    client.ask(target.address, topic.name, count, [first - 1, *others], False, "", "", gather_ms)
     feeder.send(count)
     return client.answer()
 
@@ -102,7 +106,7 @@ def follow(target: Target, topic: Topic, client: Program, count: int) -> Values:
 def send(target: Target, topic: Topic, client: Program, count: int) -> Values:
     with live.watched(target.address, topic, count + 1) as arrivals:
         values = client.ask(target.address, topic.name, count, [])
-    return {**values, "p99": live.p99_ms(arrivals[1:])}
+    return {**values, **live.delays(arrivals[1:])}
 
 
 def _compare(
@@ -115,6 +119,31 @@ def _compare(
         }
         sides = {name: Side(partial(one_round, *given, each)) for name, each in clients.items()}
         run.compare(figures, sides, work)
+
+
+def _gathering(run: Run, target: Target, topic: Topic) -> None:
+    """Consumers that gather, beside confluent-kafka's default and beside the same trade."""
+    names = ("Barnabas", "Barnabas, asyncio", "confluent-kafka")
+    with contextlib.ExitStack() as stack:
+        rounds = {
+            name: partial(
+                follow, target, topic, stack.enter_context(program("live_client", kind, "follow"))
+            )
+            for name, kind in CLIENTS.items()
+            if name in names
+        }
+        sides = {name: Side(partial(it, gather_ms=live.GATHER_MS)) for name, it in rounds.items()}
+        sides["default"] = Side(rounds["confluent-kafka"])
+        same = {name: name for name in names}
+        columns = {
+            figure: shown
+            for title, shown in (
+                ("gathering consumer, beside the default", same | {"confluent-kafka": "default"}),
+                ("gathering consumer, at equal delay", same),
+            )
+            for figure in paced_figures(title)[:2]
+        }
+        run.compare(list(columns), sides, PACED._replace(warm_up_seconds=4), columns)
 
 
 def measure_avro(run: Run, target: Target, partitions: int = 12) -> None:
@@ -136,7 +165,7 @@ def measure_avro(run: Run, target: Target, partitions: int = 12) -> None:
     target.drop(topic)
 
 
-def measure(run: Run, target: Target, partitions: int) -> None:
+def measure(run: Run, target: Target, partitions: int, *, gathers: bool) -> None:
     """Catching up, following and sending."""
     shape, topic = f"{partitions:,} partitions", target.topic(partitions, empty=True)
     live.store(target.address, live.backlog(topic, live.recent_rows(run.size(BACKLOG_RECORDS))))
@@ -155,4 +184,6 @@ def measure(run: Run, target: Target, partitions: int) -> None:
     target.write_to_each(topic)
     _compare(run, paced_figures(f"paced consumer, {shape}"), PACED, follow, target, topic)
     _compare(run, paced_figures(f"paced producer, {shape}"), PACED, send, target, topic)
+    if gathers:
+        _gathering(run, target, topic)
     target.drop(topic)

@@ -46,7 +46,7 @@ def one_round(
             producer.commit_transaction(live.WAIT_SECONDS)
         assert producer.flush(live.WAIT_SECONDS) == 0
         seconds = target.cpu_seconds() - before
-    return {"cost": 1e6 * seconds / count, "p99": live.p99_ms(arrivals)}
+    return {"cost": 1e6 * seconds / count, **live.delays(arrivals)}
 
 
 def measure(run: Run) -> None:

@@ -34,6 +34,8 @@ from tests.interop.kafka import HOST
 JARS = {"postgres": outside.JAVA_CONNECTORS, "jdbc": outside.JAVA_SINKS}
 TRANSACTIONS = 1500
 PACED_PER_SECOND = 100
+EQUAL_POLL_MS = 50
+"""Debezium waits for its `poll.interval.ms` in two places, so this is half of capture's `gather.ms`."""
 ROWS = 20_000
 UNIT = "rows per CPU-second"
 TABLES = {
@@ -43,7 +45,7 @@ TABLES = {
     "pgbench_accounts": "aid, bid, abalance, filler",
 }
 STREAMS = """
-SELECT 1 FROM pg_stat_replication JOIN pg_replication_slots ON pid = active_pid
+SELECT pid FROM pg_stat_replication JOIN pg_replication_slots ON pid = active_pid
 WHERE slot_name = '{}' AND state = 'streaming'"""
 DELAYS = """
 SELECT percentile_cont(ARRAY[0.5, 0.99]) WITHIN GROUP (ORDER BY extract(epoch FROM copied - mtime))
@@ -107,7 +109,17 @@ class Pipeline:
         source = self.server.capture(self.source, snapshot_mode="no_data")
         for worker, config in zip(self.workers, (source, sink), strict=True):
             create_connector(worker.ready(), self.source, {**config, **formats})
+        self._capture = {**source, **formats}
         wait(lambda: sql(self.server.url(self.source), STREAMS.format(self.source)), 0.5)
+
+    def poll_every(self, interval_ms: int) -> None:
+        """Restart the source with this `poll.interval.ms`, and wait until it copies again."""
+        url, streams = self.server.url(self.source), STREAMS.format(self.source)
+        before = sql(url, streams)
+        config = self._capture | {"poll.interval.ms": str(interval_ms)}
+        create_connector(self.workers[0], self.source, config)
+        wait(lambda: (now := sql(url, streams)) and now != before, 0.5)
+        self.round([], PACED_PER_SECOND)
 
     def _is_copied(self, table: str) -> bool:
         digest = f"SELECT count(*), sum(hash_record_extended(({TABLES[table]}), 0)) FROM {table}"
@@ -165,16 +177,20 @@ def _pipelines(run: Run, target: Target, server: Postgres, avro: Mapping[str, st
         sides = {name: each.side() for name, each in pipelines.items()}
         run.compare(figures, sides, Work(TRANSACTIONS, warm_up_seconds=200))
         paced = f"{PACED_PER_SECOND} transactions a second"
-        figures = [
-            Figure(f"{paced}: both workers", UNIT),
-            *(
-                Figure(f"{paced}: {key} delay", "ms", key, lower_is_better=True)
-                for key in ("median", "p99")
-            ),
-        ]
         sides = {name: each.side(f"--rate={PACED_PER_SECOND}") for name, each in pipelines.items()}
         # The rounds above have warmed the workers up.
-        run.compare(figures, sides, Work(2 * PACED_PER_SECOND, warm_up_seconds=0))
+        work = Work(2 * PACED_PER_SECOND, warm_up_seconds=0)
+        run.compare(_paced_figures(paced), sides, work)
+        pipelines["Java, JSON"].poll_every(EQUAL_POLL_MS)
+        run.compare(_paced_figures(f"{paced}, at equal delay")[:2], sides, work)
+
+
+def _paced_figures(title: str) -> list[Figure]:
+    return [
+        Figure(f"{title}: both workers", UNIT),
+        Figure(f"{title}: median delay", "ms", "median", lower_is_better=True),
+        Figure(f"{title}: p99 delay", "ms", "p99", lower_is_better=True),
+    ]
 
 
 @contextmanager

@@ -75,7 +75,7 @@ class Job:
         with live.watched(self.address, output, count) as seen:
             before = processes.cpu_seconds(self.process.pid)
             feeder.send(count)
-        return {**self._values(count, before), "p99": live.p99_ms(seen)}
+        return {**self._values(count, before), **live.delays(seen)}
 
     def paced_until_commit(self, count: int) -> Values:
         """Without the delay, so it also suits a job that writes only when it commits."""
@@ -121,9 +121,12 @@ def _command(kind: str) -> list[str]:
 
 
 @contextlib.contextmanager
-def _job(run: Run, address: str, kind: str, job: str, partitions: int) -> Iterator[Job]:
-    name = f"{kind}-{job}-{partitions}"
-    arguments = [job, address, name, "at_least_once", "1000", str(run.folder / name), name]
+def _job(
+    run: Run, address: str, kind: str, job: str, partitions: int, *settings: str
+) -> Iterator[Job]:
+    name = f"{kind}-{job}-{partitions}-{len(settings)}"
+    commits = ("exactly_once_v2", "100") if job == "totals" else ("at_least_once", "1000")
+    arguments = [job, address, name, *commits, str(run.folder / name), name, *settings]
     with Admin(bootstrap_servers=address) as admin:
         topics = [NewTopic(each, partitions) for each in (name, f"{name}.out")]
         admin.create_topics(topics)
@@ -135,7 +138,7 @@ def _job(run: Run, address: str, kind: str, job: str, partitions: int) -> Iterat
 
 
 def measure(run: Run) -> None:
-    """A job without state and one with, at least once."""
+    """A job without state and one with, at least once. Then one with state, exactly once."""
     run.result.conditions.peer = f"Kafka Streams of {kafka_version()}"
     with running(make_node("barnabas", run.folder)) as target:
         for job, partitions in product(TITLES, (PARTITIONS, MANY_PARTITIONS)):
@@ -146,6 +149,22 @@ def measure(run: Run) -> None:
                 for figures, one_round, work in _rows(job, partitions):
                     sides = {"Barnabas": ours.side(one_round), "Java": java.side(one_round)}
                     run.compare(figures, sides, work)
+                if (job, partitions) == ("filter", PARTITIONS):
+                    _at_equal_delay(run, ours, job, TITLES[job], "linger.ms=10")
+        with _job(run, target.address, "Barnabas", "totals", PARTITIONS) as ours:
+            ours.round(run.size(KEYS))
+            _at_equal_delay(run, ours, "totals", "count and sum by key, exactly once")
+
+
+def _at_equal_delay(run: Run, ours: Job, job: str, title: str, *settings: str) -> None:
+    """Compare with a Java job that gathers as ours does. Full batches warm it up first."""
+    same_trade = live.gathering_on_the_broker(live.DEFAULT_GATHER_MS, "main.consumer.")
+    settings += tuple(f"{name}={value}" for name, value in same_trade.items())
+    with _job(run, ours.address, "Java", job, PARTITIONS, *settings) as java:
+        java.round(run.size(RECORDS))
+        sides = {"Barnabas": ours.side(Job.paced), "Java": java.side(Job.paced)}
+        figures = paced_figures(f"{title}: paced, at equal delay")[:2]
+        run.compare(figures, sides, Work(live.PACED_RECORDS, warm_up_seconds=30))
 
 
 def _rows(
@@ -153,8 +172,12 @@ def _rows(
 ) -> Iterator[tuple[list[Figure], Callable[[Job, int], Values], Work]]:
     title = TITLES[job]
     if partitions == MANY_PARTITIONS:
-        figure = cpu_figure(f"{title}: paced, {partitions} partitions")
-        yield [figure], Job.paced_until_commit, Work(live.PACED_RECORDS, warm_up_seconds=120)
+        figures = paced_figures(f"{title}: paced, {partitions} partitions")
+        work = Work(live.PACED_RECORDS, warm_up_seconds=120)
+        if job == "filter":
+            yield figures[:2], Job.paced, work
+        else:
+            yield figures[:1], Job.paced_until_commit, work
         return
     yield [cpu_figure(f"{title}: backlog")], Job.backlog, Work(BACKLOG_RECORDS, warm_up_seconds=120)
     if job == "filter":  # the other job writes only when it commits

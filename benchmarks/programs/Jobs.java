@@ -9,9 +9,10 @@ import org.apache.kafka.common.serialization.Serdes;
 import org.apache.kafka.common.utils.Bytes;
 import org.apache.kafka.streams.*;
 import org.apache.kafka.streams.kstream.*;
+import org.apache.kafka.streams.state.KeyValueStore;
 import org.apache.kafka.streams.state.WindowStore;
 
-/** The jobs with Kafka Streams, with the arguments of streams_jobs.py. */
+/** The jobs with Kafka Streams, with the arguments of streams_jobs.py, and then more settings as NAME=VALUE. */
 public class Jobs {
     static final ObjectMapper MAPPER = new ObjectMapper();
     static final Serde<ObjectNode> JSON = Serdes.serdeFrom(
@@ -41,12 +42,27 @@ public class Jobs {
         config.put("processing.guarantee", args[3]);
         config.put("commit.interval.ms", args[4]);
         config.put("state.dir", args[5]);
+        for (int at = 7; at < args.length; at++) {
+            String[] setting = args[at].split("=");
+            config.put(setting[0], setting[1]);
+        }
         String sink = args[2] + ".out";
         StreamsBuilder builder = new StreamsBuilder();
         KStream<String, ObjectNode> orders = builder.stream(args[6], Consumed.with(Serdes.String(), JSON));
         if (args[0].equals("filter")) {
             orders.filter((key, order) -> order.get("status").asText().equals("paid"))
                 .mapValues(order -> order.put("net", order.get("amount").asDouble() * 0.8))
+                .to(sink, Produced.with(Serdes.String(), JSON));
+        } else if (args[0].equals("totals")) {
+            orders.groupByKey()
+                .aggregate(
+                    () -> total(0, 0),
+                    (key, order, t) -> total(
+                        t.get("count").asLong() + 1, t.get("sum").asDouble() + order.get("amount").asDouble())
+                        .put("sent", order.path("sent").asText()),
+                    Materialized.<String, ObjectNode, KeyValueStore<Bytes, byte[]>>as("totals")
+                        .withKeySerde(Serdes.String()).withValueSerde(JSON))
+                .toStream()
                 .to(sink, Produced.with(Serdes.String(), JSON));
         } else {
             orders.groupByKey()

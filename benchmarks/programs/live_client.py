@@ -25,7 +25,7 @@ from confluent_kafka.serialization import SerializationContext
 import barnabas
 from barnabas import sync
 from barnabas.serialization import Avro, Json, RegistryClient
-from benchmarks.live import WAIT_SECONDS, p99_ms, schedule, stamped
+from benchmarks.live import WAIT_SECONDS, delays, schedule, stamped
 
 OTHER_CLIENTS = Path(__file__).parents[2] / ".cache" / "python-clients"
 CHUNK = 1_000
@@ -43,6 +43,7 @@ class Job(NamedTuple):
     """The share group of a queue's worker, which has its own starts."""
     registry: str = ""
     """The URL of the schema registry, if the values are Avro."""
+    gather_ms: int = 0
 
     def deserializer(self) -> Any:
         """Our deserializer for the values."""
@@ -71,7 +72,7 @@ def timed(count: int) -> Iterator[list[tuple[bytes, int]]]:
     cpu = time.process_time()
     yield arrivals
     values = {"cost": (time.process_time() - cpu) * 1e6 / count}
-    print(json.dumps(values | ({"p99": p99_ms(arrivals)} if arrivals else {})))
+    print(json.dumps(values | (delays(arrivals) if arrivals else {})))
 
 
 def ready() -> None:
@@ -95,7 +96,7 @@ class Blocking:
                     break
 
     def follow(self, job: Job) -> None:
-        with sync.Consumer(bootstrap_servers=job.address) as consumer:
+        with sync.Consumer(bootstrap_servers=job.address, gather_ms=job.gather_ms) as consumer:
             consumer.assign(job.positions)
             next(records := iter(consumer))
             ready()
@@ -129,7 +130,9 @@ class Asyncio:
 
     def consumer(self, job: Job) -> Any:
         parser = job.deserializer()
-        return barnabas.Consumer(bootstrap_servers=job.address, value_deserializer=parser)
+        return barnabas.Consumer(
+            bootstrap_servers=job.address, value_deserializer=parser, gather_ms=job.gather_ms
+        )
 
     async def assign(self, consumer: Any, job: Job) -> None:
         await consumer.assign(job.positions)
@@ -210,6 +213,8 @@ class Confluent:
 
     def consumer(self, job: Job) -> closing[confluent_kafka.Consumer]:
         settings = {"group.id": "unused", "enable.auto.commit": False, "fetch.queue.backoff.ms": 5}
+        if job.gather_ms:
+            settings |= {"fetch.min.bytes": 1_000_000, "fetch.wait.max.ms": job.gather_ms}
         consumer = confluent_kafka.Consumer({"bootstrap.servers": job.address, **settings})
         consumer.list_topics(job.topic, WAIT_SECONDS)
         return closing(consumer)

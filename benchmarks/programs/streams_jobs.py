@@ -13,6 +13,17 @@ def topology(job: str, source: str, sink: str) -> Topology:
     if job == "filter":
         paid = orders.filter(lambda _, order: order["status"] == "paid")
         paid.map_values(lambda order: {**order, "net": order["amount"] * 0.8}).to(sink)
+    elif job == "totals":
+        orders.group_by_key().aggregate(
+            lambda: {"count": 0, "sum": 0.0},
+            lambda _, order, t: {
+                "count": t["count"] + 1,
+                "sum": t["sum"] + order["amount"],
+                "sent": order.get("sent", ""),
+            },
+            store="totals",
+            value=Json(),
+        ).to_stream().to(sink, key=String(), value=Json())
     else:
         (
             orders.group_by_key()
