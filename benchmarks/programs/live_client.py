@@ -59,6 +59,11 @@ class Job(NamedTuple):
         context = SerializationContext(self.topic, "value")
         return lambda data: avro(data, context)
 
+    def peer_gathering(self) -> dict[str, int]:
+        """The settings with which confluent-kafka makes the trade of `gather_ms`."""
+        same_trade = {"fetch.min.bytes": 1_000_000, "fetch.wait.max.ms": self.gather_ms}
+        return same_trade if self.gather_ms else {}
+
     @property
     def positions(self) -> dict[tuple[str, int], int]:
         """The starts by partition."""
@@ -107,7 +112,8 @@ class Blocking:
                         break
 
     def work(self, job: Job) -> None:
-        with sync.ShareConsumer(job.topic, bootstrap_servers=job.address, group_id=job.group) as it:
+        settings = {"bootstrap.servers": job.address, "group.id": job.group}
+        with sync.ShareConsumer(job.topic, settings, gather_ms=job.gather_ms) as it:
             it.accept(next(records := iter(it)))
             ready()
             with timed(job.count) as arrivals:
@@ -213,8 +219,7 @@ class Confluent:
 
     def consumer(self, job: Job) -> closing[confluent_kafka.Consumer]:
         settings = {"group.id": "unused", "enable.auto.commit": False, "fetch.queue.backoff.ms": 5}
-        if job.gather_ms:
-            settings |= {"fetch.min.bytes": 1_000_000, "fetch.wait.max.ms": job.gather_ms}
+        settings |= job.peer_gathering()
         consumer = confluent_kafka.Consumer({"bootstrap.servers": job.address, **settings})
         consumer.list_topics(job.topic, WAIT_SECONDS)
         return closing(consumer)
@@ -241,7 +246,7 @@ class Confluent:
 
     def work(self, job: Job) -> None:
         settings = {"bootstrap.servers": job.address, "group.id": job.group}
-        with closing(confluent_kafka.ShareConsumer(settings)) as consumer:
+        with closing(confluent_kafka.ShareConsumer(settings | job.peer_gathering())) as consumer:
             consumer.subscribe([job.topic])
             while not len(consumer.poll(1.0)):
                 pass
