@@ -1,13 +1,16 @@
-"""The reader's processor time for a record, by format and kind of query, beside DuckDB's on a file."""
+"""The reader's processor time for a record, by format and kind of query.
+
+The equal work is that of confluent-kafka feeding DuckDB (`sql_peer.py`). DuckDB on a file is the limit.
+"""
 
 import json
 import time
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from functools import partial
 from itertools import islice
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import duckdb
 from confluent_kafka import Producer
@@ -20,6 +23,7 @@ from barnabas.serialization.registry.any_format import file_descriptor
 from barnabas.sql import Session
 from benchmarks.harness.results import Figure
 from benchmarks.harness.rounds import Run, Side, Values, Work
+from benchmarks.parts import sql_peer
 
 Encode = Callable[[bytes], bytes]
 QUERY = "select country, sum(amount) as total from {} group by 1"
@@ -36,18 +40,32 @@ FIELDS = {
 }
 
 
-def _encoders(registry: RegistryClient) -> dict[str, Encode]:
+class _Format(NamedTuple):
+    """How a line of JSON is written to a topic, and how the peer reads that topic."""
+
+    encode: Encode
+    load: sql_peer.Load
+
+
+def _formats(registry: RegistryClient, folder: Path) -> dict[str, _Format]:
     fields = [{"name": name, "type": kind} for name, kind in FIELDS.items()]
-    avro = Avro(registry, json.dumps({"type": "record", "name": "Order", "fields": fields}))
+    schema = {"type": "record", "name": "Order", "fields": fields}
+    avro = Avro(registry, json.dumps(schema))
     body = "".join(f"{kind} {name} = {at};" for at, (name, kind) in enumerate(FIELDS.items(), 1))
     text = f'syntax = "proto3"; message Order {{ {body.replace("long", "int64")} }}'
     number = registry.register("order", Schema(text, "PROTOBUF"))
     file = file_descriptor(registry, registry.schema(number, "serialized"))
     order, head = GetMessageClass(file.message_types_by_name["Order"]), header(number) + b"\0"
     return {
-        "JSON": bytes.rstrip,
-        "Avro": lambda line: avro.serialize(json.loads(line), Context("orders", "value")),
-        "Protobuf": lambda line: head + order(**json.loads(line)).SerializeToString(),
+        "JSON": _Format(bytes.rstrip, partial(sql_peer.from_json, folder / "fetched.ndjson")),
+        "Avro": _Format(
+            lambda line: avro.serialize(json.loads(line), Context("orders", "value")),
+            partial(sql_peer.from_avro, schema),
+        ),
+        "Protobuf": _Format(
+            lambda line: head + order(**json.loads(line)).SerializeToString(),
+            partial(sql_peer.from_protobuf, order),
+        ),
     }
 
 
@@ -79,6 +97,28 @@ def _total(session: Session, table: str) -> float:
     return sum(session.execute(QUERY.format(table)).table()["total"].to_pylist())
 
 
+def _by_peer(
+    address: str, topic: str, load: sql_peer.Load, expected: float, records: int, count: int
+) -> Values:
+    def total() -> float:
+        db.register("orders", load(db, sql_peer.fetched(consumer, topic)))
+        return sum(row[1] for row in db.execute(QUERY.format("orders")).fetchall())
+
+    with closing(sql_peer.connected(address)) as consumer, duckdb.connect() as db:
+        return _timed(total, expected, records, count)
+
+
+def _rows(peers: dict[str, str], column: str, title: str) -> dict[Figure, dict[str, str]]:
+    """Return a row for each of our sides, with the side `peers[name]` in its second column."""
+    return {
+        Figure(f"{name}{title}: processor time", "µs per record", "cpu", True): {
+            "Barnabas": name,
+            column: peer,
+        }
+        for name, peer in peers.items()
+    }
+
+
 def _search(browser: Browser, topic: str, records: int, word: str) -> float:
     """Search a whole topic, page by page, and return the number of matches."""
     ends = {(topic, each): len(range(each, records, PARTITIONS)) for each in range(PARTITIONS)}
@@ -107,10 +147,13 @@ def compare(run: Run, target: Any, orders: Path, records: int = 400_000) -> None
             with opened(keep_columns=False) as session:
                 return _timed(partial(_total, session, table), expected, size, count)
 
-        rounds, topics = {}, {}
-        for form, encode in _encoders(RegistryClient(url)).items():
+        rounds, topics, peers = {}, {}, {}
+        for form, (encode, load) in _formats(RegistryClient(url), run.folder).items():
             topics[form] = _fill(target, lines, encode, small=False)
             rounds[form] = partial(first, f'"{topics[form]}"', sum(amounts), records)
+            peers[form] = partial(
+                _by_peer, target.address, topics[form], load, sum(amounts), records
+            )
             if form != "Protobuf":
                 size = records // 3
                 topic = _fill(target, lines[:size], encode, small=True)
@@ -130,13 +173,10 @@ def compare(run: Run, target: Any, orders: Path, records: int = 400_000) -> None
         for form in ("JSON", "Avro"):
             search = partial(_search, Browser(settings, url), topics[form], records, word)
             rounds[f"the console's search, {form}"] = partial(_timed, search, hits, records)
-        figures = {
-            Figure(f"{name}: processor time", "µs per record", "cpu", True): {
-                "Barnabas": name,
-                "DuckDB": "DuckDB",
-            }
-            for name in rounds
-        }
+        equal = {form: f"confluent-kafka, {form}" for form in peers}
+        figures = _rows(equal, "confluent-kafka with DuckDB", ", equal work")
+        figures |= _rows(dict.fromkeys(rounds, "DuckDB"), "DuckDB", "")
+        rounds |= {equal[form]: each for form, each in peers.items()}
         db, sql = stack.enter_context(duckdb.connect()), QUERY.format(f"read_ndjson('{path}')")
         rounds["DuckDB"] = partial(
             _timed, lambda: sum(row[1] for row in db.execute(sql).fetchall()), sum(amounts), records
