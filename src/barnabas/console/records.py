@@ -20,7 +20,7 @@ from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
-from functools import partial
+from functools import lru_cache, partial
 from itertools import chain, islice, repeat
 from typing import Annotated, Any, Final, NamedTuple
 
@@ -31,7 +31,7 @@ from barnabas.client.consumer.last_records import Offsets
 from barnabas.client.consumer.ranges import offsets_at, pinned, read_ranges, reader_settings
 from barnabas.client.consumer.records import Batch
 from barnabas.client.positions import TimeRange, clamp, parse_start
-from barnabas.client.record_formats import OTLP_LOGS, is_binary, to_json
+from barnabas.client.record_formats import OTLP_LOGS, is_binary, names_a_schema, to_json
 from barnabas.console import fields, order
 from barnabas.console.contents import LOGICAL_NAME, Contents, Part, readable
 from barnabas.console.errors import ConsoleError
@@ -42,7 +42,9 @@ from barnabas.records.record import Headers
 from barnabas.rows.envelope import may_have_envelopes
 from barnabas.rows.registry_types import plan_for
 from barnabas.serialization.base import Context
-from barnabas.serialization.registry.schemas import RegistryError
+from barnabas.serialization.registry.any_format import Description
+from barnabas.serialization.registry.schemas import AVRO, RegistryError
+from barnabas.serialization.wire import HEADER_BYTES
 
 _JSON_ESCAPE: Final = r'\\(?:u[0-9a-fA-F]{4}|["\\/bfnrt])'
 #: One or more escapes. Written with `+`, it would keep `re` from skipping ahead to a backslash.
@@ -54,7 +56,12 @@ _JSON_PUNCTUATION: Final = re.compile(r"(?:(?<!\s)\s++)?([:,{}\[\]])\s*+")
 _SEPARATORS: Final = re.compile(r'[\s:,{}\[\]"\ufffd]')
 #: Matches the words that a readable form may have although the stored form does not.
 _CONVERTED: Final = re.compile(r"[-+.\dtzes]+|-?[infty]+|[days]+")
-_SIFTED_TOGETHER: Final = 32
+#: Matches the words that decoding can make up: parts of numbers, times, UUIDs and JSON's literals.
+_MADE_UP: Final = re.compile(rf"{_CONVERTED.pattern}|[-+.\da-fpst]+|[true]+|[false]+|[nul]+|[na]+")
+_BASE64: Final = re.compile(r"[a-z\d+/=]+")
+#: Matches a word's first character, or all of its start that may be the end of an escape.
+_ESCAPE_END: Final = re.compile(r"^(?:u?0{0,2}[01]?[\da-f]|.)")
+_SIFTED_TOGETHER: Final = (128, 16, 1)
 _PAGE_BYTES: Final = 1 << 20
 #: The limits on the total size of all partitions' windows, in offsets. `_FIRST_WINDOWS` applies to
 #: the first pass, and `_MAX_WINDOWS` to each later pass.
@@ -122,35 +129,49 @@ def _unindented(text: str) -> str:
     return _JSON_PUNCTUATION.sub(r"\1", text)
 
 
-def _spellings(text: str) -> Iterator[str]:
+def _spellings(text: str, fold: Callable[[str], str] = _comparable) -> Iterator[str]:
     """Yield the forms of `text` to search in: as it is, and with JSON's escapes resolved.
 
     JSON that is nested in a JSON string is escaped several times, so each layer yields another
     form.
     """
-    yield _comparable(text)
+    yield fold(text)
     for _ in range(_NESTED_JSON):
         text, count = _JSON_ESCAPES.subn(lambda found: json.loads(f'"{found[0]}"'), text)
         if not count:
             return
-        yield _comparable(text)
+        yield fold(text)
 
 
 def _containing(column: Sequence[bytes | None], word: str) -> list[int]:
-    """Return the indexes of the data that, read as text, has `word` in one of its spellings."""
+    """Return the indexes of the data that, read as text, has `word` in one of its spellings.
+
+    Some others may be among them, because normalizing is slow and is left out where it can only lose
+    a match. The only ASCII characters that it adds are `;`, the backtick, and a K that folds anyway.
+    """
+    is_plain = word.isascii() and not {";", "`"} & {*word}
+    fold: Callable[[str], str] = str.casefold if is_plain else _comparable
 
     def has_word(some: Sequence[bytes | None]) -> bool:
         # Without U+FFFD, most decoded binary data is ASCII, which is faster to case-fold.
         text = b" ".join(filter(None, some)).decode(errors="replace").replace("\ufffd", " ")
-        return any(word in each for each in _spellings(text))
+        return any(word in each for each in _spellings(text, fold))
 
-    return [
-        at
-        for start in range(0, len(column), _SIFTED_TOGETHER)
-        if has_word(some := column[start : start + _SIFTED_TOGETHER])
-        for at, data in enumerate(some, start)
-        if has_word([data])
-    ]
+    starts, size = [0], len(column)
+    for step in _SIFTED_TOGETHER:
+        parts = (at for each in starts for at in range(each, min(each + size, len(column)), step))
+        starts, size = [at for at in parts if has_word(column[at : at + step])], step
+    return starts
+
+
+@lru_cache(maxsize=256)
+def _is_stored_as_shown(schema: Description, word: str) -> bool:
+    """Whether a decoded record can have `word` only in a string, which Avro stores as it is."""
+    if schema.kind != AVRO or "\\" in word or _MADE_UP.fullmatch(word):
+        return False
+    texts = [each.encode() for each in schema.texts.values()]
+    sources = (word, '"bytes"', '"fixed"') if _BASE64.fullmatch(word) else (word,)
+    return not any(_containing(texts, each) for each in sources)
 
 
 def _not_text(
@@ -425,10 +446,13 @@ class Browser:
             found.update(_containing(texts, word))
             for is_coded in (test for test in (is_binary, may_have_envelopes) if test(texts)):
                 found.update(at for at, text in enumerate(texts) if is_coded([text]))
-        for column, context, form in (
+        for stored, context, form in (
             (batch.keys, Context(batch.topic, "key"), request.key_format),
             (batch.values, Context(batch.topic, "value"), request.value_format),
         ):
+            column = self._sifted(stored, batch.headers, context, form, word)
+            if not column:
+                continue
             found.update(_containing(column, word))
             if _CONVERTED.fullmatch(word) and LOGICAL_NAME.search(b"".join(filter(None, column))):
                 convert = partial(readable, None, context.part)
@@ -453,6 +477,36 @@ class Browser:
                     self.contents.pause_registry(error)
             found |= coded
         return found
+
+    def _sifted(
+        self,
+        column: list[bytes | None],
+        headers: list[Headers],
+        context: Context,
+        form: str,
+        word: str,
+    ) -> list[bytes | None]:
+        """Put None for data whose bytes show that decoding can't give `word`. Empty if all show that."""
+        contents, first = self.contents, next(filter(None, column), b"?")
+        named = any(name.endswith("_schema_id") for e in filter(None, headers) for name, _ in e)
+        if first[0] or named or form not in ("auto", "registry") or not contents.decoder.registry:
+            return column
+        samples = {each[:HEADER_BYTES]: each for each in column if each is not None}.values()
+        if not contents.uses_registry() or not all(
+            each[:1] == b"\0" and names_a_schema(each, context) for each in samples
+        ):
+            return column
+        try:
+            schemas = (contents.decoder.describe(each, context) for each in samples)
+            if all(_is_stored_as_shown(each, word) for each in schemas):
+                # The word's ends may belong to an escape, or combine with the bytes around them.
+                kept = set(_containing(column, _ESCAPE_END.sub("", word)[:-1]))
+                return [e if at in kept else None for at, e in enumerate(column)] if kept else []
+        except ValueError:
+            pass  # The registry does not know the schema.
+        except (RegistryError, ImportError) as error:
+            contents.pause_registry(error)
+        return column
 
     def _fields(self, batch: Batch, at: int, request: Browse) -> fields.Fields:
         (key, value), forms = _parts(batch, at, request), self.contents.field_forms
