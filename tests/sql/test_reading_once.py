@@ -6,12 +6,14 @@ from random import Random
 import duckdb
 import pytest
 from google.protobuf import any_pb2, duration_pb2, json_format, message_factory, timestamp_pb2
+from google.protobuf.wrappers_pb2 import StringValue
 
 from barnabas.client.positions import TimeRange
 from barnabas.client.record_formats import RecordDecoder
 from barnabas.host.clock import wall_ms
 from barnabas.serialization import Avro, Context, RegistryClient, Schema, header
 from barnabas.serialization.registry.any_format import AnyFormat
+from barnabas.serialization.registry.protobuf_values import Parser
 from barnabas.sql import Session, columns, spool
 from barnabas.sync import Producer
 from barnabas.testing import Broker
@@ -177,3 +179,17 @@ def test_a_lower_bound_narrows_the_fetch(broker, session):
             {"n": count}
         ]
         assert totals == fetched
+
+
+@pytest.mark.parametrize("damaged", [[], [b"\x0a\x05cut"]])
+def test_protobuf_records_that_are_parsed_together_keep_their_bounds(url, monkeypatch, damaged):
+    registry, texts = RegistryClient(url), ["x" * size for size in (0, 125, 126, 16_380, 16_381)]
+    text = 'syntax = "proto3"; package a.b; message Note { string value = 1; }'
+    head = header(registry.register("notes", Schema(text, "PROTOBUF"))) + b"\0"
+    column = [*(StringValue(value=each).SerializeToString() for each in texts), *damaged, b""]
+    if not damaged:
+        monkeypatch.delattr(Parser, "__call__")
+    given = [head + each for each in column], [()] * len(column), Context("t", "value")
+    (group,) = AnyFormat(registry).groups(*given, lambda _: None)
+    assert group.values == [{"value": each} for each in [*texts, ""]]
+    assert [*group.indexes] == [0, 1, 2, 3, 4, len(column) - 1]

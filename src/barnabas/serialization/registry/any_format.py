@@ -72,7 +72,7 @@ class Group(NamedTuple):
 Fields = Callable[[Description], frozenset[str] | None]
 """Chooses the top-level fields of a schema that must be decoded. None is all of them."""
 Read = Callable[[bytes, int], Any]
-"""Decodes a record whose content begins at a position."""
+"""Decodes a record whose content begins at a position. Its method `many`, if any, takes a list."""
 _BAD_RECORD: Final = (ValueError, RecursionError, OverflowError)
 
 
@@ -193,6 +193,9 @@ def _by_schema_id(
 def _group(
     found: Description, read: Read, indexes: Sequence[int], column: Sequence[bytes], start: int
 ) -> Group:
+    if many := getattr(read, "many", None):
+        with suppress(*_BAD_RECORD):
+            return Group(found, indexes, many(column, start))
     values: list[Any] = []
     results, bad = map(read, column, repeat(start)), set[int]()
     while len(values) + len(bad) < len(column):

@@ -7,13 +7,14 @@ so that a message which parses is always readable, whichever of its fields are a
 
 import base64
 import math
-from collections.abc import Callable, Container
+from collections.abc import Callable, Container, Sequence
 from contextlib import suppress
 from datetime import datetime, timedelta
 from functools import lru_cache
 from typing import Any, Final
 
 from google.protobuf import json_format, message_factory, text_format
+from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.internal.type_checkers import ToShortestFloat
 from google.protobuf.message import DecodeError
 
@@ -29,20 +30,50 @@ def reader(descriptor: Any, fields: frozenset[str] | None = None) -> Callable[[b
 
     `fields` are the top-level fields to keep. 64-bit integers among them are numbers, not text.
     """
-    return parser(descriptor, _special(descriptor) or _regular(descriptor, fields, is_top=True))
+    return Parser(descriptor, _special(descriptor) or _regular(descriptor, fields, is_top=True))
 
 
-def parser(descriptor: Any, convert: Convert) -> Callable[[bytes, int], Any]:
-    """Return a function that parses a message from a position on, and converts it."""
-    parse = message_factory.GetMessageClass(descriptor).FromString
+class Parser:
+    """Parses a message from a position on, and converts it. Raises `ValueError`."""
 
-    def read(data: bytes, start: int) -> Any:
+    def __init__(self, descriptor: Any, convert: Convert) -> None:
+        self._descriptor, self._convert = descriptor, convert
+        self._parse = message_factory.GetMessageClass(descriptor).FromString
+
+    def __call__(self, data: bytes, start: int) -> Any:
+        """Read one record."""
         try:
-            return convert(parse(data[start:]))
+            return self._convert(self._parse(data[start:]))
         except DecodeError as error:
             raise ValueError(f"the record does not match its schema: {error}") from None
 
-    return read
+    def many(self, column: Sequence[bytes], start: int) -> list[Any]:
+        """Read records as the items of one message, since a call costs more than parsing does."""
+        data = b"".join([_item_head(len(each) - start) + each[start:] for each in column])
+        try:
+            return list(map(self._convert, _list_of(self._descriptor).FromString(data).items))
+        except DecodeError as error:
+            raise ValueError(f"a record does not match its schema: {error}") from None
+
+
+@lru_cache(maxsize=4096)
+def _item_head(size: int, head: bytes = b"\n") -> bytes:
+    """Return the tag of field 1, followed by the size of a message as a varint."""
+    if size < 128:
+        return head + bytes([size])
+    return _item_head(size >> 7, head + bytes([size & 127 | 128]))
+
+
+@lru_cache(maxsize=256)
+def _list_of(item: Any) -> Any:
+    """Return the class of a message whose field 1, `items`, is a list of `item`."""
+    name = f"barnabas_list.{item.full_name}_"
+    file = FileDescriptorProto(name=name, package=name, dependency=[item.file.name])
+    file.message_type.add(name="List").field.add(
+        name="items", number=1, label="LABEL_REPEATED", type_name=f".{item.full_name}"
+    )
+    added = item.file.pool.AddSerializedFile(file.SerializeToString())
+    return message_factory.GetMessageClass(added.message_types_by_name["List"])
 
 
 @lru_cache(maxsize=1024)

@@ -22,11 +22,11 @@ from google.protobuf.descriptor import FieldDescriptor as Field
 from barnabas.serialization.registry.protobuf_files import field_parameters
 from barnabas.serialization.registry.protobuf_values import (
     Convert,
+    Parser,
     field_converter,
     is_repeated,
     map_value,
     message_converter,
-    parser,
     value_converter,
 )
 
@@ -238,7 +238,7 @@ def reader(
     old: Any, new: Any, renamed: Renames, fields: frozenset[str] | None
 ) -> Callable[[bytes, int], Any]:
     """As `protobuf_values.reader`, for messages of `old` that become values of `new`."""
-    return parser(old, _message(old, new, renamed, fields))
+    return Parser(old, _message(old, new, renamed, fields))
 
 
 @lru_cache(maxsize=1024)
