@@ -7,6 +7,7 @@ from random import Random
 
 import pytest
 
+from barnabas.rows.inference import Schema
 from barnabas.serialization import Avro, Context, RegistryClient
 from barnabas.sql import Session, SqlError, running
 from barnabas.testing import Broker
@@ -165,3 +166,19 @@ def test_a_key_keeps_the_type_that_its_schema_gives_it(broker):
         send(broker, "unions", [write({"m": m}, Context("u", "value")) for m in (flags, bag)])
         with Session(bootstrap_servers=broker.bootstrap_servers, schema_registry=registry.url) as s:
             assert rows(s, "select m.price, m.seen from unions where _offset = 1") == [bag]
+
+
+def test_a_keys_type_is_inferred_from_one_of_each_kind_of_value(broker, session, monkeypatch):
+    usual = [each for n in range(50) for each in (n, n + 0.5)]
+    send(broker, "kinds", [{"m": {"": 0, "a": n, "b": f"{n}", "c": n}} for n in usual])
+    send(broker, "kinds", [{"m": {"c": 2**53 + 1}}])
+    seen, with_key = [], Schema.with_key
+
+    def spy(schema, path, groups):
+        groups = list(groups)
+        seen.append(sum(len(values) for _, values in groups))
+        return with_key(schema, path, groups)
+
+    monkeypatch.setattr(Schema, "with_key", spy)
+    found = rows(session, "select distinct typeof(m.a) a, typeof(m.b) b, typeof(m.c) c from kinds")
+    assert (found, seen) == ([{"a": "DOUBLE", "b": "VARCHAR", "c": "VARCHAR"}], [3, 2, 3])

@@ -11,6 +11,7 @@ import pytest
 from barnabas.console.filters import Filter
 from barnabas.serialization import RegistryClient, Schema, header
 from barnabas.sql import Session, SqlError
+from barnabas.sql.text_numbers import NUMBER_KEY
 from tests.serialization.registry import unchecked_registry
 from tests.sql.querying import rows, send
 
@@ -230,3 +231,12 @@ def test_text_that_is_not_ordered_as_numbers_gets_no_warning(numbers):
         "select s from t order by lpad(s, 5, '0')",
     ):
         assert not numbers.execute(sql).warnings, sql
+
+
+def test_numbers_that_are_equal_as_doubles_keep_their_order():
+    texts = ["0.4999999999999999999", "0.5", "1.10", "1.100000000000000001", "9007199254740992"]
+    texts += ["9007199254740992.25", "9007199254740993", f"{10**30}", f"{10**30 + 1}", "inf", "x"]
+    with duckdb.connect() as db:
+        db.execute(NUMBER_KEY).fetchall()
+        sql = f"select t from unnest({texts}) u(t) order by barnabas_number(t), t desc"
+        assert [text for (text,) in db.execute(sql).fetchall()] == texts

@@ -12,10 +12,11 @@ from barnabas.sql.views import columns_of, identifier, key_type, literal
 ITEM: Final = "\0item"
 """The step from a list to its items."""
 KEY_MACRO: Final = "barnabas_key_"
-_SCALE: Final = (
-    r"max(length(regexp_extract(v, '\.(\d*)', 1))"
-    r" - coalesce(try_cast(regexp_extract(v, '[eE]([+-]?\d+)', 1) as bigint), 0))"
-)
+_SCALE: Final = r"""max(case when regexp_matches(v, '[eE\s]')
+    then length(regexp_extract(v, '\.(\d*)', 1))
+        - coalesce(try_cast(regexp_extract(v, '[eE]([+-]?\d+)', 1) as bigint), 0)
+    else strlen(v) - coalesce(nullif(instr(v, '.'), 0), strlen(v)) end)"""
+"""The most decimals that any `NUMBER` has. Extracting by a pattern is slow, and rarely needed."""
 
 
 class Field(NamedTuple):

@@ -28,6 +28,13 @@ _TIMES: Final = {
     "TIMESTAMPTZ": "case when abs(#) < 1e15 then make_timestamptz(# * 1000) end",
 }
 """The time that an integer stands for, or null. A date or a time of day may be cut from an instant."""
+_STAND_IN: Final = """case when starts_with(v, '"') then '""'
+    when starts_with(v, '{') or starts_with(v, '[') then v when contains(v, '.') then '0.5'
+    when regexp_full_match(v, '-?[0-9]{1,15}') then '0' else v end"""
+"""One JSON text for all strings, one for all fractions, and one for all short integers.
+
+Their digits and letters have no effect on a type, so Python need not see each of them.
+"""
 _BATCH_ROWS: Final = 16_384
 
 
@@ -127,7 +134,9 @@ class _Keys(Rewriter):
             alike = self._cursor.sql(f"from ({names}) where lower(k) = lower({literal(key)})")
             key = spelling(key, [name for (name,) in alike.fetchall()])
         if (own := (*field.path, key)) not in spool.schema.keys:
-            values = f"select distinct _declared, json_object('v', {member(key)}) from {objects}"
+            values = f"select _declared, {member(key)}::varchar as v from {objects}"
+            values = f"select distinct _declared, {_STAND_IN} as v from ({values})"
+            values = f"select _declared, json_object('v', v::json) from ({values})"
             schema = spool.schema.with_key(own, self._groups(spool, values))
             self.spools[path[0]] = replace(spool, schema=schema)
         return key_macro(spool, own)

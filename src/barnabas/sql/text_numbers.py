@@ -52,10 +52,14 @@ from barnabas.sql.views import (
 )
 
 NUMBER_KEY: Final = """create macro barnabas_number(x) as if(x is null, null, create_sort_key(
-    try_cast(x as double), 'asc nulls last', try_cast(x as decimal(38, 0)), 'asc nulls last',
+    try_cast(x as double), 'asc nulls last',
+    if(try_cast(x as double) % 0.5 = 0, try_cast(x as decimal(38, 0)), null), 'asc nulls last',
     try_cast(x as decimal(38, 18)), 'asc nulls last',
     if(try_cast(x as double) is null, x::varchar, null), 'asc nulls last'))"""
-"""The decimals order the numbers that are equal as doubles. Other text comes after all numbers."""
+"""The decimals order the numbers that are equal as doubles. Other text comes after all numbers.
+
+Rounding to a whole number is slow, and can tell equal doubles apart only if they are wholes or halves.
+"""
 _KEY, _KEYED, _UNKEYED = (
     "barnabas_number($1)",
     "hex(barnabas_number($1)) || '|' || $1",
