@@ -128,3 +128,23 @@ def test_the_copy_is_the_same_without_the_check(odd, seed, tmp_path, monkeypatch
     assert results.count(True) >= 25
     places = [(row["_partition"], row["_offset"], row["_timestamp"]) for row in expected[0]]
     assert places == [(number % 3, number, number) for number in range(60)]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("odd", [*ODD, b'{"n":"NaN"}', b'{"n":true}', b'{"n":[1],"s":NaN}'])
+def test_the_copy_is_the_same_without_the_check_after_a_nan(odd, tmp_path, monkeypatch):
+    values = [b'{"n":%d,"s":"x"}' % number for number in range(12)]
+    values[1], values[6] = b'{"n":NaN}', odd
+    monkeypatch.setattr(spools, "_FILE_BYTES", 1_500)
+    found = copied(batches_of(values), tmp_path / "checked")
+    monkeypatch.setattr(Schema, "for_plain_json", lambda self: None if self.declared else self)
+    assert found == copied(batches_of(values), tmp_path / "converted")
+
+
+def test_only_the_record_with_a_nan_is_converted(tmp_path, monkeypatch):
+    converted, as_row = [], spools.as_row
+    monkeypatch.setattr(spools, "as_row", lambda *e: converted.append(e[1]) or as_row(*e))
+    monkeypatch.setattr(spools, "_SLICE_RECORDS", 2)
+    values = [b'{"n":NaN}', b'{"n":1}', b'{"n":1.5}', b'{"n":-Infinity}', b'{"n":2}', b"{}"]
+    _, _, declared, _ = copied(batches_of(values), tmp_path / "copy")
+    assert (converted, declared) == ([values[0], values[3]], {("n",): "DOUBLE"})

@@ -1,12 +1,16 @@
 """A `limit` stops the copy only where that cannot change the answer; a failed write is never a gap."""
 
 import json
+import subprocess
+import sys
 import uuid
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from barnabas.client.record_formats import RecordDecoder
 from barnabas.records.builder import build_batch
 from barnabas.sql import Session, SqlError, UnknownTopic, running, spool
 from barnabas.sync import Producer
@@ -249,7 +253,7 @@ def test_a_file_that_cannot_be_written_fails_the_query_and_leaves_no_gap(session
         raise OSError("No space left on device")
 
     with monkeypatch.context() as patch:
-        patch.setattr(spool.pq, "write_table", full)
+        patch.setattr("pyarrow.parquet.write_table", full)
         with pytest.raises(SqlError, match="No space"):
             run(session, "select count(*) from t")
     assert run(session, "select count(*) from t") == ([COUNT], COUNT)
@@ -274,10 +278,32 @@ def test_a_query_runs_when_the_pool_takes_no_more_work(broker, monkeypatch):
 
 
 @pytest.mark.parametrize("offsets", [[0], [7, 8, 9], [3, 8, 9], [7, 9]])
-def test_offsets_keep_their_gaps(offsets):
+def test_offsets_keep_their_gaps(offsets, tmp_path):
     every = [[20, 21], offsets, [2**40]]
     one = [(None, b"", 1, ())]
     batches = [
         consumed(b"".join(build_batch(one, base_offset=at) for at in each)) for each in every
     ]
-    assert spool._offsets(batches).to_pylist() == [20, 21, *offsets, 2**40]
+    with ThreadPoolExecutor(1) as pool:
+        copy = spool.Spool("t", b"", tmp_path, RecordDecoder(), "auto", "auto", pool)
+        for batch in batches:
+            copy.append(batch)
+        copy.finish()
+    assert copy.tail()["_offset"].to_pylist() == [20, 21, *offsets, 2**40]
+
+
+@pytest.mark.slow
+def test_the_command_answers_a_peek_without_the_slowest_imports(broker):
+    send(broker, "first", [{"n": 1}], key=b"k")
+    command = "-m", "barnabas", "sql", "from first limit 1", "-o", "jsonl"
+    done = subprocess.run(
+        [sys.executable, "-X", "importtime", *command, "-b", broker.bootstrap_servers],
+        capture_output=True,
+        text=True,
+        check=True,
+    )
+    assert json.loads(done.stdout)["n"] == 1
+    imported = {line.rpartition(" ")[2] for line in done.stderr.splitlines()}
+    assert imported & {"pyarrow", "numpy._core", "pyarrow.compute", "pyarrow.parquet"} == {
+        "pyarrow"
+    }

@@ -1,7 +1,6 @@
 """`barnabas sql`."""
 
 import gc
-import os
 import signal
 import sys
 import threading
@@ -9,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from itertools import islice
 from pathlib import Path
-from typing import TYPE_CHECKING, BinaryIO, Final
+from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
 import click
 
@@ -175,12 +174,15 @@ def _quick_imports() -> Iterator[None]:
     if "barnabas.sql" in sys.modules:
         yield
         return
-    # Pyarrow imports numpy, whose idle BLAS threads would spin and waste processor time.
-    os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
+    # Pyarrow imports numpy if it is installed, but needs it only for conversions to its arrays.
+    modules: dict[str, Any] = sys.modules
+    hides_numpy = modules.setdefault("numpy", None) is None
     gc.disable()
     try:
         yield
     finally:
+        if hides_numpy:
+            del modules["numpy"]
         gc.freeze()
         gc.enable()
 

@@ -143,6 +143,23 @@ class Schema:
         other.keys |= {path}
         return other
 
+    def for_plain_json(self) -> Schema | None:
+        """Return types such that JSON without a schema changes nothing here if it `fits` them.
+
+        A NaN is stored as text, and declares its field DOUBLE. That lasts while the field's other
+        values are numbers. The result is None if any record has declared more than that.
+        """
+        if not self.declared:
+            return self
+        if self._outlines != {b"{}"} or not all(
+            kind == "DOUBLE" and ANY_KEY not in path and _at(self.fields, path) == "VARCHAR"
+            for path, kind in self.declared.items()
+        ):
+            return None
+        plain = self.with_types(self.declared)
+        plain._decode = plain._decoder()
+        return plain
+
     def key_type(self, path: FieldPath, wide: Declared) -> Any:
         """Return the `structure` of one of the `keys`. `wide` is as for `retyped`."""
         holder = _at(self.fields, path[:-1])

@@ -13,8 +13,6 @@ from operator import itemgetter
 from typing import Any, Final
 
 import pyarrow as pa
-import pyarrow.compute as pc
-import pyarrow.parquet as pq
 
 from barnabas.client.consumer.last_records import Offsets
 from barnabas.client.positions import TimeRange
@@ -65,6 +63,8 @@ def _inferred(
 
 
 def _rows(spool: Spool, times: TimeRange) -> Iterator[Any]:
+    import pyarrow.compute as pc
+
     count = 1 + max((partition for _, partition in spool.starts), default=0)
     starts = pa.array([spool.starts.get((spool.topic, at), 0) for at in range(count)], pa.int64())
     files = (
@@ -85,5 +85,7 @@ def _rows(spool: Spool, times: TimeRange) -> Iterator[Any]:
 
 
 def _batches(path: object) -> Iterator[Any]:
+    import pyarrow.parquet as pq
+
     with pq.ParquetFile(path) as file:
         yield from file.iter_batches(_READ_ROWS, columns=_COLUMNS, use_threads=False)

@@ -9,7 +9,6 @@ import re
 from typing import Any, Final
 
 import pyarrow as pa
-import pyarrow.compute as pc
 
 from barnabas.rows.inference import ANY_KEY, LARGE, Type
 
@@ -50,6 +49,8 @@ def pattern_of(fields: dict[str, Type]) -> str | None:
 
 def all_match(values: Any, pattern: str) -> bool:
     """Whether each value of a binary Arrow array is null, or is UTF-8 and matches."""
+    import pyarrow.compute as pc
+
     try:
         values.cast(pa.string())
         return bool(pc.all(pc.match_substring_regex(values, pattern), min_count=0).as_py())

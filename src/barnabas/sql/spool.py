@@ -14,21 +14,19 @@ Records pass through these stages:
 import shutil
 from array import array
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, MutableSequence, Sequence
 from concurrent.futures import Executor, Future, wait
 from contextlib import suppress
 from copy import deepcopy
 from dataclasses import dataclass, field, replace
 from functools import partial
-from itertools import accumulate, chain, repeat, starmap
+from itertools import chain, repeat, starmap
 from operator import setitem
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeVar
 
 import msgspec
 import pyarrow as pa
-import pyarrow.compute as pc
-import pyarrow.parquet as pq
 
 from barnabas import Batch
 from barnabas.client.consumer.arrow import joined_column, payload_bytes
@@ -61,8 +59,8 @@ Compression takes a tenth of a query's time, so only a large copy uses it.
 """
 _CHUNKS_PER_FILE: Final = 2
 _MAX_CHUNKS: Final = 64
-_SLICE_RECORDS: Final = 2048
-"""The most values that are held as Python objects at a time."""
+_SLICE_RECORDS: Final = 1024
+"""The most values that are decoded at a time. More would no longer stay in the processor's cache."""
 _BATCH_BYTES: Final = 1_000
 _RECORD_BYTES: Final = 100
 """The estimated memory overhead of a record or a header. `_BATCH_BYTES` is that of a batch."""
@@ -108,7 +106,7 @@ class _Chunk:
 class _Check(NamedTuple):
     """A chunk whose values are being checked against the types known when the check began.
 
-    `values` is an Arrow array. `fits` gives the outcome, or is None if no check was possible.
+    `values` is an Arrow array, and `fits` gives the outcome. Both are None if no check was possible.
     """
 
     chunk: _Chunk
@@ -125,11 +123,11 @@ class _Converted(NamedTuple):
 
 
 class _Parsed(NamedTuple):
-    """Values as JSON objects. The other lists are empty if no value needed conversion."""
+    """Values as JSON objects. `unparsed` may be empty if every value has parsed."""
 
     objects: list[bytes | None]
     unparsed: list[bytes | None]
-    declared: list[int]
+    declared: array[int]
     records: list[int] | None = None
     """The index of each row's record, if a record can have several rows or none."""
 
@@ -282,14 +280,14 @@ class Spool:
             done.set_result(work())
             return done
 
-    def _is_plain(self) -> bool:
-        """Whether a value that fits the inferred schema can be stored as it is, without conversion.
+    def _plain(self) -> Schema | None:
+        """Return the types that a value must fit to be stored as it is, if there are such types.
 
         Connect's `{"schema": …, "payload": …}` envelopes always need conversion. An envelope can
-        fit only if the inferred schema has a field `payload`, so the result is False in that case.
+        fit only if the inferred schema has a field `payload`, so the result is None in that case.
         """
-        is_json = self.value_format in ("auto", "json")
-        return is_json and not self.schema.declared and "payload" not in self.schema.fields
+        is_json = self.value_format in ("auto", "json") and "payload" not in self.schema.fields
+        return self.schema.for_plain_json() if is_json else None
 
     def _check_open_chunk(self) -> None:
         """Close the current chunk and start its check, storing earlier chunks if too many wait.
@@ -297,32 +295,31 @@ class Spool:
         Types only ever widen, so a value that fits them now still fits when its chunk is stored.
         """
         chunk, self._open = self._open, _Chunk()
-        values = joined_column(chunk.batches, keys=False)
-        pattern = pattern_of(self.schema.fields) if self._is_plain() else None
-        fits = None if pattern is None else self._submit(partial(all_match, values, pattern))
+        values, fits, plain = None, None, self._plain()
+        if plain and (pattern := pattern_of(plain.fields)):
+            values = joined_column(chunk.batches, keys=False)
+            fits = self._submit(partial(all_match, values, pattern))
         self._checks.append(_Check(chunk, values, fits))
         while len(self._checks) > (0 if fits is None else _CHECKERS):
             self._store(self._checks.popleft())
 
     def _store(self, check: _Check) -> None:
-        batches, values = check.chunk.batches, check.values
-        texts = pa.nulls(len(values), pa.string())
-        declared = pa.repeat(pa.scalar(0, pa.int32()), len(values))
-        parsed, count = [], len(values)
-        if check.fits is None or not check.fits.result() or not self._is_plain():
+        batches, values, parsed = check.chunk.batches, check.values, []
+        if check.fits is None or not check.fits.result() or not self._plain():
             parsed = [self._values(*each) for each in _slices(batches)]
-            if any(each.unparsed or each.records is not None for each in parsed):
-                values = pa.array(_joined(each.objects for each in parsed), pa.binary())
-                texts = _strings(_joined(p.unparsed or [None] * len(p.objects) for p in parsed))
-                indexes = _joined(each.declared or [0] * len(each.objects) for each in parsed)
-                declared = _integers(indexes).cast(pa.int32())
+            values = pa.concat_arrays([pa.array(each.objects, pa.binary()) for each in parsed])
+        count, texts = sum(map(len, batches)), pa.nulls(len(values), pa.string())
+        declared = _integers([each.declared for each in parsed] or [_filled(0, count)], pa.int32())
+        if any(each.unparsed for each in parsed):
+            texts = _strings(_joined(p.unparsed or [None] * len(p.objects) for p in parsed))
+        partitions = (_filled(each.partition, len(each)) for each in batches)
         makers: dict[str, Callable[[], Any]] = {
             "_key": lambda: self._key_column(check.chunk),
-            "_timestamp": lambda: _integers(_joined(batch.timestamps for batch in batches)),
-            "_partition": lambda: _repeated([b.partition for b in batches], batches).cast(
-                pa.int32()
+            "_timestamp": lambda: _integers(
+                (array("q", b.timestamps) for b in batches), pa.int64()
             ),
-            "_offset": lambda: _offsets(batches),
+            "_partition": lambda: _integers(partitions, pa.int32()),
+            "_offset": lambda: _integers((array("q", b.offsets) for b in batches), pa.int64()),
             "_headers": lambda: _headers(check.chunk, count),
         }
         columns = [
@@ -331,7 +328,7 @@ class Spool:
         ]
         if self.value_format == OTLP_LOGS:
             rows = [n * _SLICE_RECORDS + at for n, p in enumerate(parsed) for at in p.records or ()]
-            columns = [each.take(_integers(rows)) for each in columns]
+            columns = [each.take(pa.array(rows, pa.int64())) for each in columns]
         columns += [declared, values.view(pa.string()), texts]
         self._chunks.append(pa.RecordBatch.from_arrays(columns, schema=_SCHEMA))
         self._bytes += self._chunks[-1].get_total_buffer_size()
@@ -360,7 +357,7 @@ class Spool:
             content = bytes(keys.buffers()[2] or b"")
             if not is_binary([content]) and not may_have_envelopes([content]):
                 with suppress(pa.ArrowInvalid):
-                    return keys.cast(pa.string())
+                    return _utf8(keys)
         return _strings(_joined(map(self._keys, chunk.batches)))
 
     def _keys(self, batch: Batch) -> list[bytes | None]:
@@ -436,41 +433,42 @@ class Spool:
 
     def _values(self, raw: list[bytes | None], headers: list[Headers]) -> _Parsed:
         """Convert values to JSON objects, and widen the schema to fit them."""
-        if self._is_plain() and self.schema.fits(raw):
-            return _Parsed(raw, [], [])
+        if (plain := self._plain()) and plain.fits(raw):
+            return _Parsed(raw, [], _filled(0, len(raw)))
         if self.value_format == OTLP_LOGS:
             return self._logs(raw)
         groups = list(self._registered(raw, headers, "value"))
-        values, numbers = list(raw), [0] * len(raw)
-        texts: list[bytes | None] = [None] * len(raw)
+        values, numbers = list(raw), _filled(0, len(raw))
+        unparsed: dict[int, bytes | None] = {}
         if sum(len(each.indexes) for each in groups) < len(raw):
-            plain = self.value_format in ("auto", "json") and not self.schema.declared
-            todo = (
-                self.schema.misfits(raw)
-                if plain and not may_have_envelopes(raw)
-                else range(len(raw))
-            )
             alone = {}
-            for at in sorted(set(todo).difference(*(each.indexes for each in groups))):
+            for at in sorted(set(self._unusual(raw)).difference(*(e.indexes for e in groups))):
                 try:
                     if (value := raw[at]) is not None:
                         values[at] = None
                         alone[at] = self._as_object(value, headers[at])
                 except PlainText:
-                    texts[at] = raw[at]
+                    unparsed[at] = raw[at]
                 except (ValueError, RecursionError) as error:
-                    texts[at], numbers[at], self.reason = raw[at], UNDECODED, str(error)
+                    unparsed[at], numbers[at], self.reason = raw[at], UNDECODED, str(error)
             groups += _by_declaration(alone, alone.values())
         for indexes, converted, declared in sorted(groups, key=lambda each: each.indexes[0]):
             self.schema.declare(declared, converted)
-            deque(map(setitem, repeat(values), indexes, converted), maxlen=0)
             number = self._indexes.setdefault(id(declared), len(self.declarations))
             if number == len(self.declarations):
                 self.declarations.append(declared)
-            deque(map(setitem, repeat(numbers), indexes, repeat(number)), maxlen=0)
+            _put(values, indexes, converted)
+            _put(numbers, indexes, _filled(number, len(indexes)))
             for at in (indexes[each] for each in self.schema.misfits(converted)):
-                values[at], texts[at], numbers[at] = None, raw[at], UNDECODED
-        return _Parsed(values, texts, numbers)
+                values[at], unparsed[at], numbers[at] = None, raw[at], UNDECODED
+        return _Parsed(values, [*map(unparsed.get, range(len(raw)))] if unparsed else [], numbers)
+
+    def _unusual(self, raw: list[bytes | None]) -> Iterable[int]:
+        """Return the indexes of the values that can't be stored as they are."""
+        is_json = self.value_format in ("auto", "json") and not may_have_envelopes(raw)
+        if (plain := self.schema.for_plain_json() if is_json else None) is self.schema:
+            return self.schema.misfits(raw)
+        return (at for at, value in enumerate(raw) if not (plain and plain.fits([value])))
 
     def _logs(self, raw: list[bytes | None]) -> _Parsed:
         objects: list[bytes | None] = []
@@ -489,7 +487,8 @@ class Spool:
             objects += rows
             texts += [data] * len(rows)
             records += [at] * len(rows)
-        return _Parsed(objects, texts, [0 if t is None else UNDECODED for t in texts], records)
+        numbers = array("i", [0 if each is None else UNDECODED for each in texts])
+        return _Parsed(objects, texts, numbers, records)
 
     def _as_object(self, value: bytes, headers: Headers) -> tuple[bytes | None, Declaration]:
         row = as_row(self.decoder, value, Context(self.topic, "value", headers), self.value_format)
@@ -515,6 +514,8 @@ def _by_declaration(
 
 
 def _write(table: Any, path: Path, compression: str) -> None:
+    import pyarrow.parquet as pq
+
     pq.write_table(
         table, path, compression=compression, use_dictionary=False, write_statistics=False
     )
@@ -527,32 +528,30 @@ def _joined(lists: Iterable[list[_T]]) -> list[_T]:
     return found
 
 
-def _integers(numbers: Sequence[int]) -> Any:
-    return pa.Array.from_buffers(
-        pa.int64(), len(numbers), [None, pa.py_buffer(array("q", numbers))]
-    )
+def _put(target: MutableSequence[_T], indexes: Sequence[int], items: Sequence[_T]) -> None:
+    if len(indexes) == len(target):
+        target[:] = items
+    else:
+        deque(map(setitem, repeat(target), indexes, items), maxlen=0)
 
 
-def _repeated(numbers: list[int], batches: list[Batch]) -> Any:
-    """Return an array that repeats each batch's entry in `numbers` once for each of its records."""
-    found = array("q")
-    for number, batch in zip(numbers, batches, strict=True):
-        found += array("q", [number]) * len(batch)
-    return _integers(found)
+def _filled(number: int, count: int) -> array[int]:
+    return array("i", [number]) * count
 
 
-def _offsets(batches: list[Batch]) -> Any:
-    # Compaction has left gaps, so the offsets cannot be computed from the batches' ends.
-    if any(batch.index(batch.next_offset - len(batch)) for batch in batches):
-        return _integers(_joined(batch.offsets for batch in batches))
-    ends = list(accumulate(map(len, batches)))
-    shifts = [batch.next_offset - 1 - end for batch, end in zip(batches, ends, strict=True)]
-    rows = pc.cumulative_sum(pa.repeat(pa.scalar(1, pa.int64()), ends[-1]))
-    return pc.add(rows, _repeated(shifts, batches))
+def _integers(parts: Iterable[array[int]], kind: Any) -> Any:
+    data = pa.py_buffer(b"".join(parts))
+    return pa.Array.from_buffers(kind, len(data) // kind.byte_width, [None, data])
 
 
 def _unparsed(table: Any) -> int:
-    return int(pc.count(table["_text"]).as_py())
+    return int(len(table) - table["_text"].null_count)
+
+
+def _utf8(binary: Any) -> Any:
+    """Cast an array to text, without the slow import of `pyarrow.compute`."""
+    (text := binary.view(pa.string())).validate(full=True)
+    return text
 
 
 def _text(data: bytes | None) -> str | None:
@@ -561,7 +560,7 @@ def _text(data: bytes | None) -> str | None:
 
 def _strings(column: list[bytes | None]) -> Any:
     try:
-        return pa.array(column, pa.binary()).cast(pa.string())
+        return _utf8(pa.array(column, pa.binary()))
     except pa.ArrowInvalid:
         return pa.array(map(_text, column), pa.string())
 

@@ -1,19 +1,20 @@
 """Converts a batch to Arrow columns. Importing this module requires pyarrow."""
 
 from collections.abc import Sequence
-from itertools import accumulate
+from itertools import accumulate, batched, chain
 from typing import TYPE_CHECKING, Any
 
 import pyarrow as pa
-import pyarrow.compute as pc
 
 from barnabas.client.column import Column
-from barnabas.client.consumer.records import Batch, packed_column
+from barnabas.client.consumer.records import Batch
 
 if TYPE_CHECKING:
     from barnabas.records.record import Headers
 
 _NAMES = ["topic", "partition", "offset", "timestamp", "key", "value", "headers"]
+_JOINED_RECORDS = 1024
+"""So few Python objects at a time stay in the processor's cache, and need no new memory."""
 
 
 def record_batch(batch: Batch) -> pa.RecordBatch:
@@ -39,13 +40,13 @@ def payload_bytes(batch: Batch) -> int:
 
 
 def joined_column(batches: Sequence[Batch], *, keys: bool) -> pa.BinaryArray:
-    """Join the values of several batches into one array, or their keys if `keys` is true.
+    """Join the values of batches that have records into one array, or their keys if `keys` is true.
 
     The data must total less than 2 GiB.
     """
-    # Each encoded record has a length prefix, so one call can decode concatenated batches.
-    data, count = b"".join(each._records.data for each in batches), sum(map(len, batches))
-    return _strings(packed_column(data, count, keys)).cast(pa.binary())
+    items = chain.from_iterable(each._records.strings(keys) for each in batches)
+    parts = batched(items, _JOINED_RECORDS, strict=False)
+    return pa.concat_arrays([pa.array(each, pa.binary()) for each in parts])
 
 
 def _plain(kind: Any, count: int, numbers: Any) -> Any:
@@ -55,6 +56,8 @@ def _plain(kind: Any, count: int, numbers: Any) -> Any:
 def _strings(column: Column) -> Any:
     count, valid = len(column), None
     if column.nulls is not None:
+        import pyarrow.compute as pc
+
         valid = pc.equal(_plain(pa.uint8(), count, column.nulls), 0).buffers()[1]
     buffers = [valid, pa.py_buffer(column.offsets), pa.py_buffer(column.data)]
     return pa.Array.from_buffers(pa.large_binary(), count, buffers)
