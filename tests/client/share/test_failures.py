@@ -104,7 +104,7 @@ def test_process_reports_a_failed_acknowledgement_and_continues(broker):
 
         def work(event):
             if event.delivery_count == 1:
-                broker.faults.drop("ShareAcknowledge")
+                broker.faults.drop("ShareFetch")  # which carries the acknowledgement
             else:
                 consumer.stop_processing()
 

@@ -242,15 +242,12 @@ class ThreadRunner(Generic[W]):
     def start(self, works: Sequence[W]) -> None:
         """Submit each call to the thread pool."""
         for work in works:
-            self._calls.add(call := partial(self._run, work.event))
+            self._calls.add(call := partial(run_isolated, _checked, self._handler, work.event))
             self._threads.submit(call, partial(self._done, call, work))
 
     def running(self) -> Calls:
         """Return the calls that have a thread."""
         return self._calls.copy()
-
-    def _run(self, event: Event) -> None:
-        run_isolated(_checked, self._handler, event)
 
     def _done(self, call: object, work: W, _result: object, error: BaseException | None) -> None:
         self._calls.remove(call)

@@ -91,11 +91,6 @@ LINGER_MS: Final = 5
 """How long an acknowledgement waits to be batched, unless a fetch or a commit sends it sooner."""
 HAND_BACK_MS: Final = 250
 """How long ready records wait for a busy application before they are handed back."""
-BULK_RECORDS: Final = 32
-"""With this many acknowledgements queued, they are sent with a fetch that does not wait.
-
-That many acknowledgements suggest that more records are waiting at the broker.
-"""
 CHECKS_PER_LOCK: Final = 6
 PLAIN_EMPTY_MS: Final = 3_000
 """How long a broker such as Apache Kafka must return nothing before its queue counts as empty.
@@ -449,7 +444,9 @@ class ShareEngine:
             if not self._suspects.is_active:
                 self._start_fetches()
         for session in self._sessions.values():
-            if not session.acknowledging and (session.outbox or session.unused):
+            # On a backlog, a waiting caller's next fetch usually comes before the linger ends.
+            rides = session.has_backlog and self.lingering and self.waiting
+            if not (session.acknowledging or rides) and (session.outbox or session.unused):
                 self._spawn(self._acknowledge(session, session.take_verdicts()))
         self._progress.set()
         if self.ready or self.failures or self.errors or self.fatal or self.closing:
@@ -517,10 +514,10 @@ class ShareEngine:
         sessions = [self._sessions[node] for node in leaders]
         share = max(1, wanted // max(1, sum(not each.drained for each in sessions)))
         for session in sessions:
-            if session.asked or session.ended:
+            if session.asked or session.gathers or session.ended:
                 continue
             wait_ms = self._config.fetch_max_wait_ms
-            is_bulk = sum([len(each.events) for each in session.outbox]) >= BULK_RECORDS
+            is_bulk = session.has_backlog or (len(sessions) > 1 and not session.drained)
             ranges = self._verdicts_for_fetch(session, is_bulk)
             if ranges:
                 wait_ms = 0 if is_bulk else min(wait_ms, HOLDING_WAIT_MS)
@@ -540,9 +537,9 @@ class ShareEngine:
             self._fetch(session, leaders[session.node], wait_ms, ranges)
 
     def _verdicts_for_fetch(self, session: Session, is_bulk: bool) -> Ranges:
-        """Return the acknowledgements to send with the next fetch, if there are many.
+        """Return the acknowledgements to send with the next fetch, if it need not wait (`is_bulk`).
 
-        If there are few, they are sent first in a request of their own, because the fetch may wait.
+        Otherwise they are sent first in a request of their own, to be confirmed without delay.
         That does not matter while every caller waits for records, and no other record is held.
         """
         if session.acknowledging or not (session.outbox or session.unused):
@@ -733,14 +730,18 @@ class ShareEngine:
             session.extended = find_tag(response.unknown_tags, WORKER) is not None
             if ranges:
                 self._conclude(session, session.refusals(ranges, response))
-            expires_ms = self.clock.monotonic_ms() + session.lock_ms
+            now = self.clock.monotonic_ms()
+            if gather_ms := session.note_fetched(response, now, len(self._sessions)):
+                if not any(each.gathers for each in self._sessions.values()):  # one timer for all
+                    self.clock.call_later(gather_ms, self._gathered)
+                session.gathers = True
             session.drained, session.postponed = True, 0
             for topic in response.responses:
                 for part in topic.partitions:
                     if part.error_code:
                         problems += self._refused(session, topic.topic_id, part)
                     elif part.acquired_records:
-                        self._receive(session, topic.topic_id, part, expires_ms)
+                        self._receive(session, topic.topic_id, part, now + session.lock_ms)
                     elif part.unknown_tags and (tag := find_tag(part.unknown_tags, HELD_BACK)):
                         name = self._cluster.metadata.names.get(topic.topic_id)
                         self._held_back.by_broker(tag[0], f"{name}-{part.partition_index}")
@@ -763,6 +764,11 @@ class ShareEngine:
             self._failed_fetches.pop(session.node, None)
             self.outages.succeeded(f"Fetching from node {session.node}")
             self._end_fetch(session)
+
+    def _gathered(self) -> None:
+        for session in self._sessions.values():
+            session.gathers = False
+        self._turn()
 
     def _end_fetch(self, session: Session) -> None:
         session.asked = 0

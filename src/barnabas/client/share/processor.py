@@ -27,6 +27,7 @@ never runs a record twice at the same time.
 
 import asyncio
 import math
+from collections import OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
@@ -223,7 +224,10 @@ class ShareProcessor(Stoppable[Processed]):
 
         If such a call raises an error later, that uses up no further attempt.
         """
+        self._deadlines: OrderedDict[_Job, int] = OrderedDict()
+        """When each job's time limit ends. All have the same limit, so the earliest comes first."""
         self._timer: Timer | None = None
+        self._deadline_timer: Timer | None = None
         self._before = self._engine.confirmed.copy()
         self._unconfirmed = 0
         self._refusals = Refusals()
@@ -258,13 +262,24 @@ class ShareProcessor(Stoppable[Processed]):
         if self._stopping:
             return
         self._engine.withdraw(self)
-        if (free := self._free()) > 0:
-            self._start(self._engine.take(self._admitted(free)))
+        if (free := self._free()) > 0 and (events := self._engine.take(self._admitted(free))):
+            self._start(events)
+            self._was_busy = True
+            # Jobs that end at once can then be acknowledged by the next fetch.
+            self.loop.call_soon(self._ask)
+        else:
+            self._ask()
+
+    def _ask(self) -> None:
+        """Request a record for each free place, unless another turn is due and will do that."""
+        if self._woken or self._stopping:
+            return
         is_busy, until_empty = bool(self._jobs or self._failed), self._plan.until_empty
         if until_empty and self._is_empty(is_busy) and self._engine.may_stop():
             self.stop()
         elif (free := self._admitted(self._free())) > 0:
-            self._engine.want(self, Demand(free, self.wake, is_busy, until_empty))
+            patient = not (is_busy or until_empty)
+            self._engine.want(self, Demand(free, self.wake, is_busy, until_empty, patient))
         if self._plan.processes and self._jobs and self._timer is None:
             self._timer = self._clock.call_later(HAND_BACK_MS, self._hand_back_surplus)
 
@@ -307,9 +322,9 @@ class ShareProcessor(Stoppable[Processed]):
             else:
                 job.event = fresh.event
             if timeout_ms is not None and job.timer is None:
-                job.timer = self._clock.call_later(
-                    timeout_ms, partial(self._timed_out, job, ends_ms)
-                )
+                self._deadlines.setdefault(job, ends_ms)
+        if timeout_ms is not None and self._deadline_timer is None:
+            self._deadline_timer = self._clock.call_later(timeout_ms, self._check_deadlines)
         if self._rate is not None:
             self._rate.started(len(new))
         self._runner.start(new)
@@ -351,7 +366,7 @@ class ShareProcessor(Stoppable[Processed]):
     async def _end(self) -> None:
         self._running.monitor.failure = self._error
         self._engine.soon(self._running.monitor.watch)
-        for timer in filter(None, (self._timer, self._rate_timer)):
+        for timer in filter(None, (self._timer, self._rate_timer, self._deadline_timer)):
             timer.cancel()
         try:
             await self._runner.close(self._grace_left_ms)
@@ -366,6 +381,8 @@ class ShareProcessor(Stoppable[Processed]):
         if not self._woken:
             self._woken = True
             self._on_change.set()
+        if self._deadlines:
+            self._deadlines.pop(job, None)
         if job.timer is not None:
             job.timer.cancel()
         if was_counted := job in self._counted:
@@ -380,6 +397,15 @@ class ShareProcessor(Stoppable[Processed]):
             self._conclude(job, uncounted())
         else:
             self._judge(job, as_failure(raised))
+
+    def _check_deadlines(self) -> None:
+        self._deadline_timer = None
+        while self._deadlines:
+            job, ends_ms = next(iter(self._deadlines.items()))
+            if (left_ms := ends_ms - self._clock.monotonic_ms()) > 0:
+                self._deadline_timer = self._clock.call_later(left_ms, self._check_deadlines)
+                return
+            self._timed_out(job, self._deadlines.pop(job))
 
     def _timed_out(self, job: _Job, ends_ms: int, stalls: int = 0) -> None:
         if self._runner.recall({job}):  # never started: another handler blocked the loop
@@ -405,6 +431,7 @@ class ShareProcessor(Stoppable[Processed]):
             self._failed.remove(job)
         else:
             del self._jobs[job.key]
+        self._deadlines.pop(job, None)
         if job.timer is not None:
             job.timer.cancel()
             job.timer = None

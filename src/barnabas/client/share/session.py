@@ -30,6 +30,7 @@ from barnabas.client.channel import Callback
 from barnabas.client.cluster import Cluster
 from barnabas.client.connection import Connection
 from barnabas.client.errors import ClientError, ConnectionLost, broker_error
+from barnabas.client.gathering import Gathering
 from barnabas.client.share.membership import UNSUPPORTED
 from barnabas.client.share.records import AckRange, ShareEvent, merged
 from barnabas.client.share.settings import ACQUIRE_MODES, ShareConfig
@@ -51,6 +52,8 @@ _log = get_logger("barnabas.client")
 R = TypeVar("R", ShareFetchResponse, ShareAcknowledgeResponse)
 OPEN: Final = 0
 CLOSE: Final = -1
+BULK_RECORDS: Final = 32
+"""A fetch that finds this many records suggests a backlog, even if it asked for more."""
 _MAX_EPOCH: Final = 0x7FFFFFFF
 _WITH_RENEWAL: Final = 2
 _AS_WORKER: Final = encode_tag(WORKER)
@@ -98,6 +101,11 @@ class Session:
         self.acknowledging = False
         self.drained = False
         """Whether the last fetch found nothing."""
+        self.has_backlog = False
+        """Whether the last fetch found so much that the next one need not wait for records."""
+        self._pace = Gathering(config.gather_ms, config.fetch_min_bytes)
+        self.gathers = False
+        """Whether the next fetch waits for `gather.ms`. The records stay unlocked meanwhile."""
         self.postponed = 0
         """How many jobs the last fetch acquired from partitions where none of them was due yet."""
         self.empty_ms: tuple[int, int] | None = None
@@ -245,6 +253,19 @@ class Session:
         self._stamp(request).send(
             request, ShareFetchResponse, then, timeout_ms=self._timeout_ms, held_ms=wait_ms
         )
+
+    def note_fetched(self, response: ShareFetchResponse, now: int, sessions: int) -> int:
+        """Set `has_backlog` from a response, and return for how long the next fetch gathers."""
+        parts = [part for topic in response.responses for part in topic.partitions]
+        count = sum([r.last_offset - r.first_offset + 1 for p in parts for r in p.acquired_records])
+        # Among several sessions, a drained one asks for one record, which shows no backlog.
+        is_full = count >= self.asked + (self.drained and sessions > 1)
+        self.has_backlog = is_full or count >= BULK_RECORDS
+        if is_full or sum(2 * len(p.records or b"") for p in parts) > self._config.fetch_max_bytes:
+            self._pace.hurry()
+        else:
+            self._pace.read(now, found=count > 0)
+        return self._pace.wait_ms(now)
 
     async def acknowledge(
         self, ranges: Ranges, *, renew: bool = False

@@ -50,6 +50,7 @@ class ShareConfig:
     """How long acquired records are kept and renewed while the application takes none of them."""
     revoke_timeout_ms: int = 30_000
     """How long `process` waits for running handlers when it stops."""
+    gather_ms: int = 0
     fetch_min_bytes: int = 1
     fetch_max_wait_ms: int = 500
     fetch_max_bytes: int = 50 * 1024 * 1024
