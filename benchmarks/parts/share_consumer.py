@@ -125,10 +125,12 @@ def _round(admin: Admin, address: str, drain: Drain, records: int) -> Values:
     return {"rate": records / seconds, "cpu": records / cpu, "cost": cpu * 1e6 / records}
 
 
-def _paced(target: Target, admin: Admin, topic: Topic, worker: Program, count: int) -> Values:
+def _paced(
+    target: Target, admin: Admin, topic: Topic, worker: Program, gather_ms: int, count: int
+) -> Values:
     group, feeder = f"group-{next(_numbers)}", live.Feeder(target.address, TOPIC)
     admin.alter_share_group_offsets(group, {(TOPIC, 0): ends(target, topic)[0] - 1})
-    worker.ask(target.address, TOPIC, count, [], False, group)
+    worker.ask(target.address, TOPIC, count, [], False, group, "", gather_ms)
     feeder.send(count)
     return worker.answer()
 
@@ -142,10 +144,13 @@ def _live(run: Run, target: Target, admin: Admin, sides: dict[str, Side]) -> Non
         program("live_client", "Confluent", "work") as peer,
     ):
         workers = {"the loop": ours, "confluent-kafka": peer}
-        sides = {
-            name: Side(partial(_paced, target, admin, topic, it)) for name, it in workers.items()
-        }
-        run.compare(paced_figures("paced"), sides, PACED)
+        for title, gather_ms in (("paced", 0), ("paced, both gathering", live.GATHER_MS)):
+            sides = {
+                name: Side(partial(_paced, target, admin, topic, it, gather_ms))
+                for name, it in workers.items()
+            }
+            work = PACED._replace(warm_up_seconds=4) if gather_ms else PACED
+            run.compare(paced_figures(title), sides, work)
     target.drop(topic)
 
 
