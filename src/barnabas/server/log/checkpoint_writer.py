@@ -29,6 +29,8 @@ class CheckpointWriter:
         self._idle: list[Done] = []
         #: By file name: a token for the write that is running on the executor.
         self._begun: dict[str, object] = {}
+        #: The end offsets of the logs in `names.IN_SYNC`, when that was last written.
+        self.in_sync_ends: dict[TopicPartition, int] = {}
 
     @property
     def jobs(self) -> list[object]:

@@ -35,9 +35,10 @@ MISSED_DELETES: Final = (
 def note_in_sync(logs: LogManager, partitions: Iterable[HostedPartition]) -> None:
     """Store the present time for those of `partitions` that are compacted and in their ISRs.
 
-    A stored time may be 1 % of `delete.retention.ms` old, so that an idle broker rarely writes.
+    A stored time may be 1 % of `delete.retention.ms` old. It gets older while none of these logs grows,
+    so that an idle broker writes nothing. At worst, a replica is then copied again without need.
     """
-    now_ms, keys, is_due = logs.clock.wall_ms(), list[tuple[str, int]](), False
+    now_ms, ends, is_due = logs.clock.wall_ms(), dict[tuple[str, int], int](), False
     for hosted in partitions:
         own, replica = hosted.log, hosted.replica
         if (
@@ -47,11 +48,12 @@ def note_in_sync(logs: LogManager, partitions: Iterable[HostedPartition]) -> Non
             and not (hosted.gone or own.integrity.unconfirmed)
             and not logs.replicas.is_incomplete(key := (hosted.topic, hosted.index))
         ):
-            keys.append(key)
+            ends[key] = own.end_offset
             age_ms = now_ms - logs.homes[key].in_sync_ms.get(key, 0)
             is_due |= not 0 <= age_ms < own.config.delete_retention_ms // 100
-    if is_due:
-        for key in keys:
+    if is_due and ends != logs.checkpoints.in_sync_ends:
+        logs.checkpoints.in_sync_ends = ends
+        for key in ends:
             logs.homes[key].in_sync_ms[key] = now_ms
         logs.checkpoints.write(names.IN_SYNC)
 
