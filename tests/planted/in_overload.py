@@ -100,8 +100,16 @@ BUGS = (
         "reading ahead from any leader",
         "Kafka and older releases take the fetch offset of such a request as an acknowledgement.",
         "server/replicas/read_ahead.py",
-        "return self._supported",
-        "return True",
+        "return self._supported and",
+        "return",
+        (READ_AHEAD + "[False]",),
+    ),
+    Bug(
+        "a follower fetches before its sync",
+        "The leader takes the fetch offset as an acknowledgement of records that a power cut loses.",
+        "server/datapath/replicas/follower_rounds.py",
+        "elif self._newest.left:",
+        "elif False:",
         (READ_AHEAD + "[False]",),
     ),
     Bug(

@@ -7,6 +7,7 @@ import pytest
 from barnabas.server.datapath.state.pace import Pace
 from barnabas.server.handlers import api_versions
 from barnabas.server.replicas.read_ahead import LARGE_BYTES
+from barnabas.testing.sim import DiskFault
 from tests.sim.replica_faults import in_trio
 
 pytestmark = pytest.mark.simulated
@@ -43,7 +44,33 @@ def test_a_follower_reads_ahead_only_from_a_leader_that_knows_the_tag(known, mon
         assert leader.high_watermark == RECORDS, "the last acknowledgement waited behind a Fetch"
 
     # Each response then has one record.
-    in_trio(scenario, {"replica.fetch.max.bytes": "1000"})
+    in_trio(scenario, {"replica.fetch.max.bytes": "1000", "barnabas.disk.route": "auto"})
+
+
+def test_ordinary_rounds_do_not_wake_the_fetchers_task():
+    async def scenario(trio):
+        await trio.create()
+        fetcher, runs = trio.broker(2).replication.fetchers[1], []
+        fetcher._raise_log_starts = runs.append
+        await trio.write(5, 100)
+        assert (trio.log(2).durable_offset, runs) == (5, [])
+
+    in_trio(scenario, {"barnabas.disk.route": "auto"})
+
+
+@pytest.mark.parametrize("route", ["journal", "segments"])
+def test_a_follower_acknowledges_nothing_that_its_disk_has_failed_to_sync(route):
+    async def scenario(trio):
+        await trio.create()
+        await trio.write(1, 100)
+        follower = trio.broker(1).partitions.opened("t", 0).replica.followers[2]
+        trio.disk(2).faults.rules.append(DiskFault("sync", times=-1))
+        await trio.sessions[1].produce("t", trio.sessions[1].batch(b"unsynced"), acks=1)
+        await asyncio.sleep(1)
+        assert follower.end_offset <= 1
+        trio.cluster.violations.clear()  # The follower's node has stopped.
+
+    in_trio(scenario, {"barnabas.disk.route": route})
 
 
 def test_a_follower_that_reads_ahead_is_measured_by_its_disk_and_not_by_its_link():

@@ -5,7 +5,7 @@ sent only when the records of the last response are synced. If the topic's ackno
 "page-cache", they need only be written. A request names only the partitions that changed, so idle
 ones cost nothing. Under load, a fetch can overlap that wait (`read_ahead.py`).
 
-`datapath/replicas/following.py` writes the requests and appends the records. This module handles
+`datapath/replicas/follower_rounds.py` sends the requests and appends the records. This module handles
 every other outcome. Each partition is a `Followed`, which lasts for one leader epoch and is either
 in the session or `paused`. A paused partition does not hold up the others.
 
@@ -34,9 +34,9 @@ import logging
 import weakref
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Final
 
-from barnabas.client.errors import BrokeProtocol, ClientError
+from barnabas.client.errors import ClientError
 from barnabas.records.errors import CorruptRecord
 from barnabas.server.config.own import BALANCER_RATE
 from barnabas.server.datapath.log.follower import Overlap, truncation_offset
@@ -44,14 +44,13 @@ from barnabas.server.datapath.replicas.fetch_response import IDS_FROM
 from barnabas.server.datapath.replicas.fetch_sessions import (
     INITIAL_EPOCH,
     NO_SESSION,
-    next_epoch,
 )
 from barnabas.server.datapath.replicas.followed import Fetched, Followed
+from barnabas.server.datapath.replicas.follower_rounds import FollowerRounds, error_name
 from barnabas.server.datapath.replicas.following import (
     Appends,
     FollowerSession,
     NoSpace,
-    read_response,
 )
 from barnabas.server.log.errors import StorageError
 from barnabas.server.log.retention import raise_log_start
@@ -61,8 +60,7 @@ from barnabas.server.replicas.outdated import MISSED_DELETES, WRONG_START, may_l
 from barnabas.server.replicas.read_ahead import ReadAhead
 from barnabas.telemetry import get_logger
 from barnabas.wire.backoff import backoff_ms
-from barnabas.wire.errors import ErrorCode, KafkaError, ProtocolError
-from barnabas.wire.message import Encoded
+from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.fetch_request import (
     FetchRequest,
 )
@@ -83,7 +81,6 @@ from barnabas.wire.messages.offset_for_leader_epoch_request import (
 from barnabas.wire.messages.offset_for_leader_epoch_response import OffsetForLeaderEpochResponse
 
 if TYPE_CHECKING:
-    from barnabas.client.connection import Connection
     from barnabas.server.context import NodeContext
     from barnabas.server.datapath.replicas.partition import HostedPartition
     from barnabas.server.internode import Peer
@@ -135,14 +132,6 @@ NO_TIERS: Final = (
     "the records that this replica lacks are in tiered storage. Give this broker the leader's "
     "remote.log.storage.system.enable and barnabas.remote.url"
 )
-
-
-class _EncodedFetch(Encoded):
-    """A Fetch request that `FollowerSession` has already encoded."""
-
-    __slots__ = ()
-    NAME = FetchRequest.NAME
-    API_KEY = FetchRequest.API_KEY
 
 
 class _NoRemotePart(Exception):
@@ -271,15 +260,14 @@ class ReplicaFetcher:
         """Fetch until closed."""
         failures = delay_ms = 0
         while not self._closed:
-            if not self._session.changed and len(self._session.listed) == len(
-                self._session.forgotten
-            ):
+            if self._session.idle:
                 self._work.clear()
                 await self._work.wait()
                 continue
             try:
-                await self._fetch()
-                failures = delay_ms = 0
+                # After a failure the first round returns here, since it shows that the leader is back.
+                await self._fetch(once=failures > 0)
+                failures, delay_ms, self.unreachable = 0, 0, None
             except (ClientError, KafkaError, MemoryError) as error:
                 self._restart_session()
                 if delay_ms >= self._max_backoff_ms and not (self.unreachable or self._closed):
@@ -308,63 +296,21 @@ class ReplicaFetcher:
             self._peer = self._peers.peer(self.leader_id, "replica-fetcher")
         return self._peer
 
-    async def _fetch(self) -> None:
-        """Fetch once, and again for as long as reading ahead pays.
-
-        Everything is safe when this ends, also after a failure. The next connection may be to a
-        leader that takes every fetch offset as an acknowledgement.
-        """
-        connection, now_ns = await self._connect().connect(), self._node.clock.monotonic_ns
-        if (plan := self._read_ahead) is None or plan.connection is not connection:
-            plan = self._read_ahead = ReadAhead(connection, now_ns)
-            connection.receive_bytes()
-        unsafe: list[asyncio.Future[None]] = []
-        try:
-            while True:
-                began_ns, appends = now_ns(), Appends()
-                nbytes, partitions = await self._request(connection, ahead=bool(unsafe))
-                starts = self._session.take(partitions, appends)
-                del partitions
-                unsafe.append(appends.safe())
-                plan.measure(nbytes, began_ns, unsafe[-1])
-                if len(unsafe) > 1:
-                    await unsafe.pop(0)
-                usual = self._session.id != NO_SESSION and not starts and appends.left
-                if not (usual and await plan.pays()):
-                    break
-        except Exception:
-            await asyncio.gather(*unsafe)
-            raise
-        await unsafe[0]
-        if starts:
-            self._raise_log_starts(starts)
-        if self._session.id == NO_SESSION:
-            self._restart_session()
-
-    async def _request(self, connection: Connection, *, ahead: bool) -> tuple[int, list[Fetched]]:
-        """Send the session's next Fetch. Returns the size of its response, and the partitions."""
-        version = connection.version(FetchRequest)
-        if version < IDS_FROM:
+    async def _fetch(self, *, once: bool) -> None:
+        """Connect if necessary, and let the rounds run until they have something to report."""
+        connection = await self._connect().connect()
+        if connection.version(FetchRequest) < IDS_FROM:
             text = "the leader is older than Apache Kafka 3.1; upgrade it first"
             raise KafkaError(ErrorCode.UNSUPPORTED_VERSION, text)
-        body = self._session.request(version, self._node.node_id, self._node.broker_epoch, ahead)
-        response = await connection.request(
-            _EncodedFetch(body), Encoded, timeout_ms=self._timeout_ms, version=version
-        )
-        frame = cast(bytes, memoryview(response.body).obj)
-        try:
-            start = len(frame) - len(response.body)
-            error_code, session_id, partitions = read_response(frame, version, start)
-        except ProtocolError as error:
-            self.disconnect()
-            raise BrokeProtocol(str(error)) from error
-        if error_code:
-            self._session.id = NO_SESSION
-            raise KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR, _error_name(error_code))
-        self.unreachable = None
-        self._session.id = session_id
-        self._session.epoch = next_epoch(self._session.epoch)
-        return len(frame), partitions
+        if (plan := self._read_ahead) is None or plan.connection is not connection:
+            plan = ReadAhead(connection, self._node.clock.monotonic_ns)
+            await plan.ask_leader()
+            connection.receive_bytes()
+            self._read_ahead = plan
+        starts = await FollowerRounds(self._node, self._session, plan, self._timeout_ms, once).run()
+        self._raise_log_starts(starts)
+        if self._session.id == NO_SESSION:
+            self._restart_session()
 
     def holds_back(self, followed: Followed) -> bool:
         """Pause a throttled replica if the rate is exceeded. Returns whether it was paused.
@@ -403,7 +349,7 @@ class ReplicaFetcher:
                 self._repair(followed, partial(self._skip_remote_part, followed))
             else:
                 expected = data.error_code in _EXPECTED
-                self._back_off(followed, None if expected else _error_name(data.error_code))
+                self._back_off(followed, None if expected else error_name(data.error_code))
             return False
         if data.diverges:
             own = hosted.log
@@ -590,9 +536,11 @@ class ReplicaFetcher:
         except (CorruptRecord, Overlap) as error:
             raise KafkaError(ErrorCode.CORRUPT_MESSAGE, str(error)) from error
         hosted.replica.leader_high_watermark = data.high_watermark
-        appends = Appends()
+        appends, safe = Appends(), asyncio.Event()
         appends.add(hosted)
-        await appends.safe()
+        if appends.left:
+            appends.when_safe(safe.set)
+            await safe.wait()
         self._raise_log_starts([(followed, data.log_start_offset)])
 
     async def _find_range(self, followed: Followed) -> None:
@@ -676,10 +624,3 @@ class ReplicaFetcher:
                 if not found.error_code and found.offset >= 0:
                     return found
         raise KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE)
-
-
-def _error_name(code: int) -> str:
-    try:
-        return f"it answers {ErrorCode(code).name}"
-    except ValueError:
-        return f"it answers with error {code}"

@@ -10,11 +10,11 @@ for records. It is also sent only after a large response, and only if neither pa
 other. The overlap saves at most the shorter part, and delays writes by up to the longer one.
 """
 
-import asyncio
 from collections.abc import Callable
 from typing import Final
 
 from barnabas.client.connection import Connection
+from barnabas.server.datapath.replicas.following import Appends
 from barnabas.wire.messages.api_versions_request import ApiVersionsRequest
 from barnabas.wire.messages.api_versions_response import ApiVersionsResponse
 from barnabas.wire.private_tags import SAFE_OFFSET, encode_tag, find_tag
@@ -29,31 +29,29 @@ class ReadAhead:
     def __init__(self, connection: Connection, now_ns: Callable[[], int]) -> None:
         self.connection = connection
         self._now_ns = now_ns
-        #: Whether the last response was large, and the last durations of a large round's two parts.
-        self._large = False
+        self.large_bytes = LARGE_BYTES
+        #: The last durations of a large round's two parts.
         self._fetch_ns = self._disk_ns = 0
-        self._supported: bool | None = None
+        self._supported = False
 
-    def measure(self, nbytes: int, began_ns: int, safe: asyncio.Future[None]) -> None:
-        """Note a response that was requested at `began_ns`, and has just been appended."""
-        self._large = nbytes >= LARGE_BYTES
-        if not self._large:
-            return
+    async def ask_leader(self) -> None:
+        """Find out whether the leader knows the tag. Raises `ClientError`."""
+        request = ApiVersionsRequest("barnabas", "follower")
+        request.unknown_tags = encode_tag(SAFE_OFFSET)
+        response = await self.connection.request(request, ApiVersionsResponse)
+        self._supported = find_tag(response.unknown_tags, SAFE_OFFSET) is not None
+
+    def measure(self, began_ns: int, appends: Appends) -> None:
+        """Note a large response that was requested at `began_ns`, and has just been appended."""
         appended_ns = self._now_ns()
         self._fetch_ns = appended_ns - began_ns
 
-        def became_safe(_: object) -> None:
+        def became_safe() -> None:
             self._disk_ns = self._now_ns() - appended_ns
 
-        safe.add_done_callback(became_safe)
+        if appends.left:
+            appends.when_safe(became_safe)
 
-    async def pays(self) -> bool:
-        """Whether to read ahead after the last response. Raises `ClientError`."""
-        if not (self._large and self._fetch_ns // 2 <= self._disk_ns <= 8 * self._fetch_ns):
-            return False
-        if self._supported is None:
-            request = ApiVersionsRequest("barnabas", "follower")
-            request.unknown_tags = encode_tag(SAFE_OFFSET)
-            response = await self.connection.request(request, ApiVersionsResponse)
-            self._supported = find_tag(response.unknown_tags, SAFE_OFFSET) is not None
-        return self._supported
+    def pays(self) -> bool:
+        """Whether to read ahead after the large response that was last measured."""
+        return self._supported and self._fetch_ns // 2 <= self._disk_ns <= 8 * self._fetch_ns

@@ -8,7 +8,8 @@ the requests that wait for it.
 * Fetching: `fetch_sessions.py` remembers what each client fetches, and `fetch_response.py` holds
   the results.
 * Replication: `follower_fetch.py` is the leader's side of a follower's Fetch, and `following.py` is
-  the follower's side. The generated `follower_codec.py` writes and reads the types in `followed.py`.
+  the follower's side, whose cycle `follower_rounds.py` runs. The generated `follower_codec.py`
+  writes and reads the types in `followed.py`.
 * Metrics: `topic_counters.py` counts records, bytes and requests.
 
 Opening partitions, ISR proposals, truncation and repairs are in `server/replicas/`.

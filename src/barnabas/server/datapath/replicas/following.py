@@ -1,22 +1,23 @@
 """A follower's side of one fetch session: encodes the requests, and appends the fetched records.
 
-`server/replicas/fetcher.py` runs this cycle for each leader:
+`follower_rounds.py` runs this cycle for each leader:
 
 1. `FollowerSession.request` encodes a Fetch with the partitions that have changed.
 2. `read_response` finds each partition's records in the response, without copying them.
 3. `FollowerSession.take` appends the records, and adopts the leader's high watermark.
-4. `Appends.safe` waits until the records are safe. That means synced to disk, or only written if
+4. `Appends` waits until the records are safe. That means synced to disk, or only written if
    the topic's `barnabas.ack.mode` is page-cache mode.
 
 The last step matters because the leader takes the next fetch offset as an acknowledgement. A
 follower must therefore not fetch beyond records that it could still lose, unless the request says how
 far its log is safe (`server/replicas/read_ahead.py`).
 
-The fetcher also handles every partition that needs more than an append: errors, truncations and
-throttling.
+`server/replicas/fetcher.py` handles every partition that needs more than an append: errors,
+truncations and throttling.
 """
 
 import asyncio
+from collections.abc import Callable
 from typing import Final, Protocol, final
 
 from barnabas.records.errors import CorruptRecord
@@ -59,12 +60,12 @@ class Appends:
     `reached`.
     """
 
-    __slots__ = ("deadline_ms", "done", "left")
+    __slots__ = ("_callbacks", "deadline_ms", "left")
 
     def __init__(self) -> None:
         self.deadline_ms = NO_DEADLINE
         self.left = 0
-        self.done: asyncio.Future[None] | None = None
+        self._callbacks: list[Callable[[], object]] = []
 
     def add(self, hosted: HostedPartition) -> None:
         """Include everything that a partition has appended so far in the wait."""
@@ -72,18 +73,20 @@ class Appends:
             self.left += 1
             hosted.wait_local(hosted.log.end_offset, self)
 
-    def safe(self) -> asyncio.Future[None]:
-        """A future that completes when all added partitions are safe."""
-        self.done = done = asyncio.get_running_loop().create_future()
-        if not self.left:
-            done.set_result(None)
-        return done
+    def when_safe(self, then: Callable[[], object]) -> None:
+        """Call `then` when the partitions that are `left` are safe. There must be one.
+
+        The call is put off until the next iteration of the event loop. A wait also ends when a
+        partition stops or changes its leader, and the fetcher must first have removed that one.
+        """
+        assert self.left
+        self._callbacks.append(then)
 
     def reached(self, _hosted: HostedPartition, _error: ErrorCode) -> None:
         """End the wait at one partition, which is safe or is not followed any more."""
         self.left -= 1
-        if not self.left and self.done is not None and not self.done.done():
-            self.done.set_result(None)
+        while self._callbacks and not self.left:
+            asyncio.get_running_loop().call_soon(self._callbacks.pop(0))
 
 
 class Fetcher(Protocol):
@@ -136,6 +139,11 @@ class FollowerSession:
         self.forgotten: dict[TopicIdPartition, None] = {}
         #: The partitions that are in the session on the leader.
         self.listed: set[TopicIdPartition] = set()
+
+    @property
+    def idle(self) -> bool:
+        """Whether the next request would leave no partition in the session."""
+        return not self.changed and len(self.listed) == len(self.forgotten)
 
     def request(self, version: int, node_id: int, broker_epoch: int, ahead: bool = False) -> bytes:
         """Encode the body of the next Fetch, with only the partitions that changed.
