@@ -175,7 +175,7 @@ BUGS = (
     Bug(
         "whole log in one sync",
         "A sync round opens all files of a log, however often it has rolled.",
-        "server/log/syncer.py",
+        "server/datapath/log/syncer.py",
         "if count and len(paths) + len(more) > max_files:",
         "if count < 0:",
         (WRITER + "test_a_log_that_rolled_often_at_once_holds_few_files_open",),
@@ -183,7 +183,7 @@ BUGS = (
     Bug(
         "durable beyond a part of the sync",
         "A sync of the oldest segments counts for the whole log.",
-        "server/log/syncer.py",
+        "server/datapath/log/syncer.py",
         "offset = rolled[last].end_offset if state.unsynced else log.stored_offset",
         "offset = log.stored_offset",
         (WRITER + "test_a_log_that_rolled_often_at_once_holds_few_files_open",),
@@ -279,7 +279,7 @@ BUGS = (
     Bug(
         "failed sync ignored",
         "A log whose sync failed counts as synced.",
-        "server/log/syncer.py",
+        "server/datapath/log/syncer.py",
         "if plan.log.offline is None and _made_durable(plan)",
         "if _made_durable(plan)",
         (WRITER + "test_failure_takes_the_directory_offline_for_good",),
@@ -313,7 +313,7 @@ BUGS = (
     Bug(
         "indexes of a roll not synced",
         "The index files of a rolled segment are not synced with it.",
-        "server/log/syncer.py",
+        "server/datapath/log/syncer.py",
         "more += [segment.path + names.OFFSET_INDEX, segment.path + names.TIME_INDEX]",
         "more += []",
         (WRITER + "test_a_roll_leaves_a_snapshot_and_synced_indexes",),

@@ -18,6 +18,7 @@ SEGMENT_BYTES = 32_000
 VALUE_BYTES = 5_000
 """Six batches to a segment."""
 SETTINGS = {
+    "barnabas.disk.route": "segments",  # Tests damage a record's file right after its write.
     "min.insync.replicas": "2",
     "barnabas.scrub.interval.ms": "2000",
     "auto.leader.rebalance.enable": "false",

@@ -34,7 +34,7 @@ class Recording:
         self.config = config
         self.disk = disk or SimDisk()
         self.history: History = self.disk.start_history()
-        self.world = World(self.disk, config, now=NOW)
+        self.world = World(self.disk, config, now=NOW, journal=None if second_log else False)
         self.log: Log = self.world.open()
         self.neighbour = self.world.open("u") if second_log else None
         """A log that gets as many batches: rounds over both go to the journal, which is soon full."""

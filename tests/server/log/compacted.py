@@ -46,7 +46,7 @@ class Compacted:
     ) -> None:
         self.config = config or replace(COMPACT)
         self.disk = disk or SimDisk(Random(3))
-        self.world = World(self.disk, self.config, now=now)
+        self.world = World(self.disk, self.config, now=now, journal=False)
         self.log: Log = self.open("t")
         self.reports: list[Report] = []
         self.broken: list[tuple[TopicPartition, BaseException]] = []

@@ -44,7 +44,7 @@ def test_an_empty_epoch_that_was_dropped_is_not_restored():
 
 def test_a_log_that_ends_below_its_high_watermark_stays_incomplete_through_restarts():
     disk = SimDisk()
-    committed(World(disk), 3)
+    committed(World(disk, journal=False), 3)
     segment = disk.open(f"{DIRECTORY}/t-0/{names.offset_name(0)}.log")
     segment.truncate(segment.size() - 1)
     for _ in range(2):

@@ -38,7 +38,7 @@ def offsets(log):
 
 @pytest.mark.parametrize("move", WRONG_MOVES)
 def test_a_wrong_move_is_refused_and_takes_only_its_log_offline(move, caplog):
-    world = World(SimDisk())
+    world = World(SimDisk(), journal=False)
     log, other = world.open("t", 0), world.open("t", 1)
     append(log, values(2))
     world.settle()
@@ -162,7 +162,7 @@ def test_a_new_partition_of_the_same_name_starts_empty_and_online():
 
 
 def test_a_truncation_waits_for_the_sync_that_finishes_a_roll():
-    world = World(SimDisk())
+    world = World(SimDisk(), journal=False)
     log = world.open()
     for _ in range(3):
         append(log, values(1))

@@ -10,7 +10,6 @@ from barnabas.cli import main
 from barnabas.operations.exits import Exit
 from barnabas.server.config.log_config import LogConfig
 from barnabas.server.datapath.log.log import Log
-from barnabas.server.datapath.log.route import QUIET_MS
 from barnabas.server.log import names
 from barnabas.server.log.creation import make_partitions
 from barnabas.server.log.directory import BadDirectory, LogDirectory
@@ -80,13 +79,6 @@ def test_a_round_over_several_logs_syncs_one_file(pair: Pair) -> None:
     before = [read_all(log) for log in pair.logs]
     assert [read_all(log) for log in pair.new_start()] == before
     assert not list(read_frames(read_bytes(pair.disk, JOURNAL)))
-
-
-def test_a_round_over_one_log_syncs_its_segment_file(pair: Pair) -> None:
-    pair.world.advance(QUIET_MS)
-    append(pair.logs[0], [b"a"])
-    pair.world.settle()
-    assert pair.synced == ["t-0"]
 
 
 def test_flush_syncs_the_segment_file(pair: Pair) -> None:

@@ -35,7 +35,7 @@ T = TypeVar("T")
 
 def world(**config: object) -> tuple[World, Log]:
     """A world and its log, created."""
-    made = World(SimDisk(), LogConfig(**config))  # type: ignore[arg-type]
+    made = World(SimDisk(), LogConfig(**config), journal=False)  # type: ignore[arg-type]
     return made, made.open()
 
 

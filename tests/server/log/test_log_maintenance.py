@@ -402,7 +402,7 @@ def test_a_load_that_closes_no_segment_is_checkpointed_early_too(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(maintenance, "REPLAY_BYTES", 4 << 20)
-    w = World(SimDisk())
+    w = World(SimDisk(), journal=False)
     busy, quiet = w.open("t"), w.open("u")
     w.maintenance.start()
     append(quiet, [b"not worth a flush"])

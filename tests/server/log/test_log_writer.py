@@ -20,7 +20,7 @@ MAX = 2**63 - 1
 def world(**config: object) -> tuple[World, Log, SimDisk]:
     """A world, its log, its disk."""
     disk = SimDisk()
-    made = World(disk, LogConfig(**config))  # type: ignore[arg-type]
+    made = World(disk, LogConfig(**config), journal=False)  # type: ignore[arg-type]
     return made, made.open(), disk
 
 
@@ -117,6 +117,7 @@ def test_a_single_event_does_not_wait_for_the_megabytes_of_another_log() -> None
 
 def test_one_sync_covers_all_that_was_written_before_it() -> None:
     w, log, disk = world()
+    w.manager.writer.pinned_route = None
     other = w.open("u")
     syncs = count(disk, "sync")
     append(log, [b"a"])

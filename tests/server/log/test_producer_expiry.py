@@ -10,7 +10,6 @@ from barnabas.records.batch import read_header
 from barnabas.server.config.log_config import LogConfig
 from barnabas.server.datapath.log.follower import append_fetched
 from barnabas.server.datapath.state.producers import COPIED_PRODUCERS, ProducerStates
-from barnabas.server.log.truncation import truncate_to
 from barnabas.testing.sim import SimDisk
 from tests.server.log.world import NOW, World, append, batch, values
 
@@ -61,8 +60,8 @@ class Run:
     def truncate(self) -> None:
         append(self.log, values(1))
         offset = append(self.log, values(1))
+        self.world.manager.truncate(self.log, offset, lambda _: None)
         self.world.settle()
-        truncate_to(self.log, offset)
 
     def stop(self) -> None:
         self.world.stop()

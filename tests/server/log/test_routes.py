@@ -7,11 +7,19 @@ from random import Random
 import pytest
 
 from barnabas.records.batch import read_header
+from barnabas.server.config.log_config import LogConfig
 from barnabas.server.datapath.log.held import Source
 from barnabas.server.datapath.log.journaling import LASTS, LEAST_BYTES
-from barnabas.server.datapath.log.route import LIGHT_BYTES, SWITCH_BYTES, Route
+from barnabas.server.datapath.log.route import (
+    LIGHT_BYTES,
+    LONE_BYTES,
+    SWITCH_BYTES,
+    WRITE_BYTES,
+    Route,
+)
 from barnabas.server.log import names
 from barnabas.server.log.disk_costs import DiskCosts
+from barnabas.server.log.journal import GROWTH
 from barnabas.server.log.route_trials import RouteTrials
 from barnabas.testing.sim import SimDisk
 from tests.server.log.world import DIRECTORY, World, append, batch, read_all
@@ -27,8 +35,11 @@ def test_each_phase_costs_little_more_than_its_better_route_in_hindsight(seed):
             syncs += 1
             route.note_syncs(syncs)
             files = draw.randint(logs // 2 + 1, logs)
-            costs = {True: files * draw.randint(size // 2, size), False: (files - 1) * LIGHT_BYTES}
-            route.weigh(costs[True], files, LIGHT_BYTES, syncs, files == 1)
+            costs = {
+                True: files * draw.randint(size // 2, size),
+                False: (files - 1) * LIGHT_BYTES or LONE_BYTES,
+            }
+            route.weigh(costs[True], files, LIGHT_BYTES, True)
             paid += costs[route.journal]
             totals.update(costs)
             routes.append(route.journal)
@@ -51,7 +62,7 @@ class Volume:
         }
         while self.now_s < began_s + seconds:
             route.note_syncs(route.period + 1)
-            route.weigh(nbytes, logs, trials.file_bytes, int(self.now_s * 1e3), False)
+            route.weigh(nbytes, logs, trials.file_bytes, True)
             if trials.wanted is not None:
                 route.take(trials.wanted)
             self.now_s += (took_s := cost_s[route.journal] * self.draw.uniform(0.8, 1.2))
@@ -105,9 +116,13 @@ def test_emptying_a_journal_of_many_logs_is_not_taken_for_a_lack_of_bytes():
         assert costs.file_ns > 100_000 * costs.byte_ns
 
 
+def _safe_offset(log):
+    return log.durable_offset if log.syncs else log.written_offset
+
+
 def loaded(partitions, rounds, size, pause_ms=0, **limits):
     """Producers that wait for each round, while the segments' jobs run only when nothing else can."""
-    world = World(SimDisk(), max_open_files=512)
+    world = World(SimDisk(), LogConfig(ack_mode=limits.get("mode", "synced")), max_open_files=512)
     writer, calls = world.manager.writer, Counter()
     writer.journal_capacity = limits.get("journal", writer.journal_capacity)
     writer.cache.limit = limits.get("tails", writer.cache.limit)
@@ -123,7 +138,7 @@ def loaded(partitions, rounds, size, pause_ms=0, **limits):
             append(log, [bytes(size)])
         if pause_ms:
             world.advance(pause_ms)
-        while any(log.durable_offset < log.end_offset for log in logs):
+        while any(_safe_offset(log) < log.end_offset for log in logs):
             jobs = world.executor.jobs
             if jobs and not world.soon:
                 jobs.insert(0, jobs.pop())
@@ -158,7 +173,7 @@ def test_producers_wait_later_while_the_segments_pages_have_to_be_read(job_ms, l
         return all(log.durable_offset == log.end_offset for log in logs)
 
     def is_sync(job):
-        return getattr(job[0], "__qualname__", "").startswith("Syncer.")
+        return job[0] in writer.syncer.jobs
 
     while not route.storing:
         assert is_acknowledged()
@@ -170,6 +185,41 @@ def test_producers_wait_later_while_the_segments_pages_have_to_be_read(job_ms, l
     world.settle()
     assert all(log.durable_offset == log.end_offset for log in logs)
     assert writer.cache.size < writer.cache.limit
+
+
+@pytest.mark.parametrize(("size", "file"), [(100, "journal"), (LONE_BYTES, "log")])
+def test_a_lone_log_syncs_the_journal_for_small_writes_and_its_segment_for_bulk(size, file):
+    world, (log,), calls = loaded(1, 10, size, pause_ms=5_000)
+    assert calls["sync", file] >= 10
+    assert not calls["sync", "log" if file == "journal" else "journal"]
+    before = read_all(log)
+    world.disk.lose_unsynced()
+    assert read_all(World(world.disk).open("t")) == before
+
+
+def test_small_writes_soon_return_to_the_journal_after_bulk():
+    route = Route()
+    for syncs in range(1, 141):
+        route.note_syncs(syncs)
+        route.weigh(*((100 << 20, 100) if syncs <= 100 else (100, 1)), LIGHT_BYTES, True)
+    assert route.journal
+
+
+@pytest.mark.parametrize(("partitions", "size"), [(1, 100), (12, WRITE_BYTES), (100, 15_000)])
+def test_page_cache_mode_writes_each_byte_once(partitions, size):
+    _, _, calls = loaded(partitions, 3, size, mode="page-cache")
+    assert (calls["write", "journal"], calls["write", "log"]) == (0, 3 * partitions)
+
+
+def test_page_cache_mode_keeps_small_writes_of_many_logs_in_two_seconds_of_journal():
+    world, logs, calls = loaded(20, 60, 1_000, pause_ms=500, mode="page-cache")
+    assert world.manager.writer.journal_rounds == 60
+    assert max(journal_sizes(world)) < 2 * GROWTH
+    assert not calls["sync", "log"]
+    before = [read_all(log) for log in logs]
+    world.directory.unlock()
+    again = World(world.disk, max_open_files=512)
+    assert [read_all(again.open("t", at)) for at in range(20)] == before
 
 
 def test_a_load_of_large_writes_never_touches_the_journal():

@@ -7,9 +7,10 @@ import pytest
 
 from barnabas.records.batch import read_header
 from barnabas.server.config.log_config import LogConfig
+from barnabas.server.datapath.log import syncer
 from barnabas.server.datapath.log.route import Route
 from barnabas.server.datapath.log.tail import AGE_MS
-from barnabas.server.log import names, syncer
+from barnabas.server.log import names
 from barnabas.server.log.directory import BadDirectory, LogDirectory
 from barnabas.server.log.read import bytes_between
 from barnabas.server.log.timestamps import by_timestamp

@@ -133,7 +133,9 @@ class World:
         path: str = DIRECTORY,
         seed: int = 0,
         max_open_files: int = 64,
+        journal: bool | None = None,
     ) -> None:
+        """With `journal=False`, every write goes straight to its segment, as bulk does."""
         self.config = config or LogConfig()
         self.disk = disk
         self.clock = FakeClock(now)
@@ -152,6 +154,7 @@ class World:
             on_offline=lambda home, error: self.failures.append((home.path, error)),
             max_open_files=max_open_files,
         )
+        self.manager.writer.pinned_route = journal
         self.manager.load([self.directory])
         self.maintenance = LogMaintenance(self.manager)
 

@@ -9,7 +9,6 @@ import pytest
 
 from barnabas.records.builder import build_batch
 from barnabas.server.datapath.log.access import Work
-from barnabas.server.datapath.log.route import Route
 from barnabas.server.datapath.log.tail import AGE_MS
 from barnabas.server.log import names
 from barnabas.server.log.checkpoints import encode_partition_metadata, replace_file
@@ -439,10 +438,8 @@ def test_records_lost_from_a_journal_are_copied_from_other_replicas(node):
 
     async def scenario(trio):
         await trio.create()
-        route = trio.broker(node).writer.routes[trio.log(node).directory] = Route()
-        route.weigh(0, 100, route.light_bytes, 2**62, False)  # as if other logs were written too
         await trio.write(4, 100)
         await restart_after(trio, node, harm, clean=False)
         await trio.healed()
 
-    in_trio(scenario, NO_SCRUB)
+    in_trio(scenario, {**NO_SCRUB, "barnabas.disk.route": "journal"})

@@ -61,7 +61,7 @@ def test_new_partitions_go_to_the_directory_with_the_fewest_and_metadata_records
 def test_a_failed_directory_goes_offline_and_the_others_keep_serving() -> None:
     async def scenario(s: Session) -> None:
         await filled(s)
-        s.node.host.disk.faults.rules.append(DiskFault("sync", path="/more/t-1", times=-1))
+        s.node.host.disk.faults.rules.append(DiskFault("sync", path="/more/", times=-1))
         assert (await s.produce("t", s.batch(b"lost"), index=1)).error_code == STORAGE
         assert await online(s) == {"/data": True, "/more": False}
         assert (await s.fetch("t", index=1)).error_code == STORAGE

@@ -150,7 +150,7 @@ def test_a_config_pins_the_route_also_at_run_time() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         await write(s, 3)
-        assert s.broker.writer.journal_rounds >= 2, "a lone partition would go to its segments"
+        assert s.broker.writer.journal_rounds >= 2
         change = AlterableConfig("barnabas.disk.route", 0, "segments")
         request = IncrementalAlterConfigsRequest([AlterConfigsResource(4, "", [change])])
         assert not (await s.ask(request, IncrementalAlterConfigsResponse)).responses[0].error_code

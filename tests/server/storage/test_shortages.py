@@ -145,7 +145,7 @@ def test_a_failed_write_names_its_file_and_not_the_metadata_log(kind: str, caplo
         assert f"[Errno {number}]" in reason
         assert "metadata log" not in reason
 
-    calm(scenario)
+    calm(scenario, {"barnabas.disk.route": "segments"})
     assert said(caplog, "the stop is not a clean one")
 
 

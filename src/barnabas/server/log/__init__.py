@@ -14,7 +14,7 @@ The modules, by subject:
 - Formats: `segment.py`, `offset_index.py`, `time_index.py`, `txn_index.py`, `producer_log.py` and
   `checkpoints.py` follow Kafka. `journal.py`, `manifest.py`, `log_starts.py` and `tier_state.py`
   are Barnabas's additions. `names.py` has the file names.
-- Durability: `rounds.py` makes the blocking writes and syncs, and `syncer.py` schedules the syncs.
+- Durability: `rounds.py` makes the blocking writes and syncs, which the data path schedules.
   `disk_costs.py`, `route_trials.py` and `held_time.py` keep what those show about a disk.
   `flush.py` advances a log's recovery point, and `checkpoint_writer.py` records it.
 - Recovery: `journal_restore.py` runs first, once for each log directory. `recovery.py` then opens

@@ -23,6 +23,7 @@ from typing import Final
 from barnabas.ports import Timer
 from barnabas.server.datapath.log.access import Work
 from barnabas.server.datapath.log.log import Log
+from barnabas.server.datapath.log.syncer import BACKGROUND_NS
 from barnabas.server.log import names
 from barnabas.server.log.disk_costs import LEAST_FILE_NS
 from barnabas.server.log.errors import StorageError
@@ -32,7 +33,6 @@ from barnabas.server.log.manager import LogManager
 from barnabas.server.log.manifest import discard_manifest
 from barnabas.server.log.manifest_writer import ManifestWriter
 from barnabas.server.log.retention import Deletion, delete_old_segments
-from barnabas.server.log.syncer import BACKGROUND_NS
 from barnabas.wire.partitions import TopicPartition
 
 SLICE: Final = 32

@@ -25,9 +25,9 @@ from typing import TYPE_CHECKING, Final
 from barnabas.telemetry import get_logger
 
 if TYPE_CHECKING:
+    from barnabas.server.datapath.log.syncer import Syncer
     from barnabas.server.datapath.replicas.partition import HostedPartition
     from barnabas.server.datapath.state.replica import Follower
-    from barnabas.server.log.syncer import Syncer
     from barnabas.server.replicas.isr import IsrManager
 
 log = get_logger("barnabas.server")

@@ -37,11 +37,11 @@ from barnabas.wire.errors import ErrorCode
 if TYPE_CHECKING:
     from barnabas.ports import Timer
     from barnabas.server.context import NodeContext
+    from barnabas.server.datapath.log.syncer import Syncer
     from barnabas.server.datapath.network.connection import Connection
     from barnabas.server.datapath.network.request import Request
     from barnabas.server.datapath.replicas.produced_batch import ProducedBatch
     from barnabas.server.datapath.state.pace import Pace
-    from barnabas.server.log.syncer import Syncer
     from barnabas.server.replicas.degraded import DegradedFollowers
 
 CHECK_MS: Final = 50

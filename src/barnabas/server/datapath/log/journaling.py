@@ -44,6 +44,7 @@ from functools import partial
 from typing import Final, final
 
 from barnabas.ports import Buffer, Disk, Executor, File
+from barnabas.server.datapath.log.syncer import Syncer
 from barnabas.server.datapath.log.tail import Ends, Store
 from barnabas.server.datapath.log.volume import Volume
 from barnabas.server.log import names
@@ -56,13 +57,15 @@ from barnabas.server.log.journal import (
     encode_frame,
     first_frame,
 )
-from barnabas.server.log.syncer import Syncer
 
 LEAST_BYTES: Final = 16 << 20
 FAST_BYTES: Final = 64 << 20
 FILL_NS: Final = 1_000_000_000
 """A file should be quick to sync, and to restore after a crash. So it is full at `LEAST_BYTES`, or
 under a fast load after `FILL_NS` or at `FAST_BYTES`.
+
+A file that is never synced (page-cache mode) is full after `FILL_NS` at any size. Its pages are then
+overwritten many times before the kernel writes them, so few of its bytes reach the disk.
 """
 LASTS: Final = 8
 """Reusing a file costs a sync of every log in it. So a file stays in use for this many times as
@@ -225,8 +228,10 @@ class Journal:
         file, other = self._files
         nbytes = EMPTY_FRAME_BYTES + size
         end = file.end + nbytes
-        full = end > LEAST_BYTES and not other.written and self._filled(end) >= 1
-        if (full and file.end) or not self.fits(size):
+        full = (end > LEAST_BYTES and self._filled(end) >= 1) or (
+            not file.durable and self._now_ns() - self._began_ns >= FILL_NS
+        )
+        if (full and file.end and not other.written) or not self.fits(size):
             if other.written or EMPTY_FRAME_BYTES + nbytes > self._capacity(other):
                 return False
             self._retire(file)

@@ -70,7 +70,7 @@ class SyncState:
     """The state of the writes and syncs of one log.
 
     A round is one write or one sync that covers many logs. `LogWriter` runs the write rounds, and
-    `server/log/syncer.py` runs the sync rounds.
+    `syncer.py` runs the sync rounds.
     """
 
     __slots__ = (

@@ -1,38 +1,44 @@
 """`Route`: decides whether a log directory's new batches go to its journal or to their segments.
 
 The journal's cost is that each byte is written a second time. The segments' cost is that a sync has
-one file for each log, where the journal has one for all. Trials show on each disk how many
-bytes a further file is worth (`server/log/route_trials.py`). With that as `file_bytes`, the rule is:
+one growing file for each log, where the journal overwrites one for all. One rule decides:
 
-    Use the journal while a sync covers fewer than `file_bytes` for each log beyond the first.
+    Use the journal while a sync covers fewer bytes than its files are worth.
 
-The second log counts as at least `LIGHT_BYTES`. A smaller sync is limited by the disk's delay, which
-the journal pays once and a growing segment several times.
+| files                  | are worth                                                            |
+|------------------------|----------------------------------------------------------------------|
+| one                    | `LONE_BYTES`, since a new size takes a commit of the file system     |
+| two                    | `LIGHT_BYTES`, or `file_bytes` if that is more                       |
+| each further one       | `file_bytes`, which trials find out (`server/log/route_trials.py`)   |
+| in page-cache mode     | `WRITE_BYTES` for each but the first; a write takes the sync's place |
 
 A sync covers whatever arrived during the one before. So the rule follows the rate, the number of
 active logs and the speed of the disk, and not the size of the batches. If the journal can't keep up,
-its syncs grow until the segments are cheaper. In page-cache mode a write takes the place of a sync.
+its syncs grow until the segments are cheaper.
 
 The route is chosen for all logs of a directory, because a mixture would pay for both. Some writes
 bypass the journal even so (`writer.py`). A change of route costs one sync of every log. So a route
-keeps what it has saved as a *lead*, of up to `SWITCH_BYTES`, and is left only when that is used up.
+keeps what it has saved as a *lead*, and is left only when that is used up.
 """
 
 from typing import Final, final
 
+LONE_BYTES: Final = 64 << 10
 LIGHT_BYTES: Final = 192 << 10
+WRITE_BYTES: Final = 8 << 10
+"""To write this many bytes twice takes as much processor time as a write to one more log."""
+LOG_LEAD_BYTES: Final = 2 << 20
 SWITCH_BYTES: Final = 16 << 20
-QUIET_MS: Final = 1000
-"""After this long without a sync of several logs, a lone log's writes return to the segments."""
+"""The longest lead for each log that was written of late, and for all together."""
 
 
 @final
 class Route:
-    """The route of one log directory. It is pure: sizes and times come in, and a choice goes out."""
+    """The route of one log directory. It is pure: sizes come in, and a choice goes out."""
 
     __slots__ = (
         "_lead",
-        "_shared_ms",
+        "_longest_lead",
         "_syncs",
         "cold",
         "files",
@@ -56,35 +62,30 @@ class Route:
         #: The logs that have been written in this period.
         self.files = 0
         #: How many bytes the present route has saved of late. Within a period the files come first
-        #: and most bytes later, so it is cut to `SWITCH_BYTES` only between periods.
+        #: and most bytes later, so it is cut to `_longest_lead` only between periods.
         self._lead = 0
-        self._shared_ms = self._syncs = 0
+        self._longest_lead = self._syncs = 0
 
     def note_syncs(self, syncs: int) -> None:
         """Begin a new period if `syncs`, the number of syncs begun on this route, has changed."""
         if syncs != self._syncs:
+            longest = max(self.files * LOG_LEAD_BYTES, self._longest_lead - LOG_LEAD_BYTES)
+            self._longest_lead = min(SWITCH_BYTES, longest)
+            self._lead = min(self._longest_lead, self._lead)
             self.period += 1
             self.files, self._syncs = 0, syncs
-            self._lead = min(SWITCH_BYTES, self._lead)
 
     def take(self, journal: bool) -> None:
         """Take a route whatever the rule says, for a trial or because a config has pinned it."""
         self.journal, self._lead = journal, SWITCH_BYTES
 
-    def weigh(self, nbytes: int, files: int, file_bytes: int, now_ms: int, alone: bool) -> None:
-        """Choose the route for `nbytes` of new batches, which add `files` logs to this period.
-
-        `alone` says that only one log has batches to write, and that no round is running.
-        """
-        further = files if self.files else max(0, files - 1)
-        saved = further * file_bytes - nbytes
-        if further and self.files < 2:
-            saved += max(0, self.light_bytes - file_bytes)
+    def weigh(self, nbytes: int, files: int, file_bytes: int, synced: bool) -> None:
+        """Choose the route for `nbytes` of new batches, which add `files` logs to this period."""
+        if not synced:
+            file_bytes = min(WRITE_BYTES, self.light_bytes)
+        before = self._worth(file_bytes, synced)
         self.files += files
-        if now_ms - self._shared_ms >= QUIET_MS and alone:
-            self.journal, self._lead = False, 0
-        if further:
-            self._shared_ms = now_ms
+        saved = self._worth(file_bytes, synced) - before - nbytes
         self._lead += saved if self.journal else -saved
         if self._lead < 0:
             self.journal, self._lead = not self.journal, -self._lead
@@ -92,3 +93,11 @@ class Route:
                 # In the next period, the cost of the files is counted before most of the bytes. Add
                 # enough lead that this alone does not switch the route back.
                 self._lead += max(0, self.files - 2) * file_bytes
+
+    def _worth(self, file_bytes: int, synced: bool) -> int:
+        """The bytes that the journal may write a second time, to spare this period's files."""
+        if not (synced and self.files):
+            return max(0, self.files - 1) * file_bytes
+        if self.files == 1:
+            return min(LONE_BYTES, self.light_bytes)
+        return max(self.light_bytes, file_bytes) + (self.files - 2) * file_bytes

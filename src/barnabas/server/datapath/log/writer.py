@@ -49,13 +49,13 @@ from barnabas.server.datapath.log.journaling import Cleared, Journal
 from barnabas.server.datapath.log.log import Log
 from barnabas.server.datapath.log.pending import Pending
 from barnabas.server.datapath.log.route import Route
+from barnabas.server.datapath.log.syncer import DiskQueue, OnFailure, Syncer
 from barnabas.server.datapath.log.tail import Ends, TailCache
 from barnabas.server.log import names
 from barnabas.server.log.errors import Exhausted, StorageError
 from barnabas.server.log.files import FilePool
 from barnabas.server.log.journal import CAPACITY, RANDOM_GENERATIONS
 from barnabas.server.log.rounds import salvage_log, write_pieces, write_round
-from barnabas.server.log.syncer import DiskQueue, OnFailure, Syncer
 
 INLINE_BYTES: Final = 256 * 1024
 """The most bytes that a round writes to segments on the event loop. More go to the executor."""
@@ -313,8 +313,7 @@ class LogWriter:
         self._scheduled = False
         dirty, self._dirty = self._dirty, []
         logs = [log for log in dirty if log.offline is None]
-        now_ms = self._now_ns() // _MS
-        inline = now_ms >= self._not_inline_before
+        inline = self._now_ns() // _MS >= self._not_inline_before
         if self._due:
             self._write_due()  # so that `_write` knows whether full tails are about to be freed
         left = logs
@@ -322,7 +321,7 @@ class LogWriter:
             directory = left[0].directory
             here = [log for log in left if log.directory == directory]
             left = [log for log in left if log.directory != directory]
-            self._write(here, self._choose_route(here, now_ms), inline=inline)
+            self._write(here, self._choose_route(here), inline=inline)
         if self._due:
             self._write_due()
         if self._overdue_ms or self._was_slow:
@@ -342,23 +341,21 @@ class LogWriter:
         for journal in self._journals.values():
             journal.sync()
 
-    def _choose_route(self, logs: list[Log], now_ms: int) -> Route:
+    def _choose_route(self, logs: list[Log]) -> Route:
         """Have the route of one directory's logs weigh their new batches."""
-        first = logs[0]
-        route, journal = self.routes.get(first.directory), self._journals.get(first.directory)
+        directory, synced = logs[0].directory, any(log.syncs for log in logs)
+        route, journal = self.routes.get(directory), self._journals.get(directory)
         if route is None:
-            route = self.routes[first.directory] = Route()
-        disk: DiskQueue = self.syncer.disks[first.directory]
-        file_bytes: int = disk.trials.file_bytes
-        if not first.syncs:
+            route = self.routes[directory] = Route()
+        disk: DiskQueue = self.syncer.disks[directory]
+        if not synced:
             syncs = self.inline_rounds + self.executor_rounds + self.journal_rounds
-            file_bytes = route.light_bytes  # the disk has no part in the cost of a write
         elif route.journal and journal is not None:
             syncs = journal.syncs
         else:
             syncs = disk.rounds
         route.note_syncs(syncs)
-        nbytes, files, rounds = 0, 0, first.syncs and not route.journal
+        nbytes, files, rounds = 0, 0, synced and not route.journal
         for log in logs:
             if log.appender.unweighed:
                 nbytes += log.appender.unweighed
@@ -366,9 +363,7 @@ class LogWriter:
                 # Count a log as one file until it is synced, even if that takes several rounds.
                 files += log.sync.period < 0 if rounds else log.sync.period != route.period
                 log.sync.period = route.period
-        if files == 1 and rounds and disk.running and not (first.sync.syncing or route.files):
-            files += 1  # this log has to wait for another's sync too
-        route.weigh(nbytes, files, file_bytes, now_ms, len(logs) == 1 and not disk.running)
+        route.weigh(nbytes, files, disk.trials.file_bytes, synced)
         wanted: bool | None = disk.trials.wanted if self.pinned_route is None else self.pinned_route
         if wanted is not None:
             route.take(wanted)

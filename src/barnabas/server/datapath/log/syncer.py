@@ -21,7 +21,7 @@ A log can be written, and queued again, while it is syncing. A sync is needed in
 - A segment was rolled. Its indexes and producer snapshot are then made durable too.
 - A caller waits for a flush, for example before a checkpoint or before a journal file is reused.
 
-Batches that went through the journal (`journal.py`) are made durable by the journal's sync, so
+Batches that went through the journal (`journaling.py`) are made durable by the journal's sync, so
 writing them to a segment queues nothing. But `Log.durable_offset` must not pass a write that
 bypassed the journal and is still unsynced, since a power cut could leave a hole there.
 `SyncState.gaps` counts those writes, and the journal's progress counts only while it is 0.
@@ -33,7 +33,7 @@ directory offline.
 from collections import defaultdict
 from collections.abc import Callable
 from functools import partial
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar, final
 
 from barnabas.metrics.timers import Times
 from barnabas.ports import Clock, Executor, File
@@ -77,6 +77,7 @@ Due = Callable[[float], float | None]
 T = TypeVar("T")
 
 
+@final
 class DiskQueue:
     """The rounds of one log directory, and what they show about its disk."""
 
@@ -96,6 +97,32 @@ class DiskQueue:
         self.held = HeldTime()
 
 
+@final
+class _Sync:
+    """One job of `Syncer.submit`. As compiled closures, its two steps would form a reference cycle."""
+
+    def __init__(
+        self,
+        job: Callable[[], object],
+        done: Callable[[Any, BaseException | None], None],
+        now_ns: Callable[[], int],
+        disk: DiskQueue,
+        nfiles: int,
+        nbytes: int,
+        awaited: int,
+    ) -> None:
+        self._job, self.done, self._now_ns, self.disk = job, done, now_ns, disk
+        self.nfiles, self.nbytes, self.awaited = nfiles, nbytes, awaited
+        self.began_ns, self.returned_ns = now_ns(), 0
+
+    def __call__(self) -> object:
+        called_ns, result = self._now_ns(), self._job()
+        if (end_ns := self._now_ns()) > called_ns:
+            self.returned_ns = end_ns
+        return result
+
+
+@final
 class Syncer:
     """Syncs the logs of a node in rounds.
 
@@ -113,6 +140,7 @@ class Syncer:
         self._pool = pool
         self._executor = executor
         self._clock = clock
+        self._now_ns: Callable[[], int] = clock.monotonic_ns
         self.fail = fail
         self._resume = resume
         #: The queue of each log directory, by its path.
@@ -220,37 +248,29 @@ class Syncer:
 
         It counts in the disk's costs and in the metrics. Writes to `awaited` logs wait for it.
         """
-        now, disk = self._clock.monotonic_ns, self.disks[directory]
-        began_ns = now()
-        disk.costs.began(began_ns)
-        returned_ns = 0
+        sync = _Sync(job, done, self._now_ns, self.disks[directory], nfiles, nbytes, awaited)
+        sync.disk.costs.began(sync.began_ns)
+        self.jobs[sync] = None
+        executor.submit(sync, partial(self._ended, sync))
 
-        def timed() -> T:
-            nonlocal returned_ns
-            called_ns, result = now(), job()
-            returned_ns = end_ns if (end_ns := now()) > called_ns else 0
-            return result
-
-        def ended(result: T | None, error: BaseException | None) -> None:
-            del self.jobs[timed]
-            now_ns = now()
-            self.times.add(took_ns := now_ns - began_ns)
-            # `took_ns` includes the delay of a busy event loop, and `disk_ns` does not. That delay
-            # is a cost only for writes straight to the segments, whose files cause the loop's work.
-            disk_ns = (returned_ns or now_ns) - began_ns
-            cost_ns = took_ns if awaited and nfiles else disk_ns
-            disk.costs.ended(began_ns + cost_ns, cost_ns, nbytes, nfiles)
-            slow = disk_ns > (HOLDING_NS if nbytes > BACKGROUND_SYNC_BYTES else SLOW_NS)
-            disk.trials.synced(now_ns, nbytes, awaited, not nfiles, took_ns, slow)
-            if awaited and slow:
-                disk.held.add(now_ns // 1_000_000, disk_ns // 1_000_000)
-            if took_ns > SLOW_NS:
-                self.on_slow(took_ns // 1_000_000)
-            self.synced_files += nfiles or 1
-            done(result, error)
-
-        self.jobs[timed] = None
-        executor.submit(timed, ended)
+    def _ended(self, sync: _Sync, result: object, error: BaseException | None) -> None:
+        del self.jobs[sync]
+        disk, nfiles, nbytes, awaited = sync.disk, sync.nfiles, sync.nbytes, sync.awaited
+        now_ns, began_ns = self._now_ns(), sync.began_ns
+        self.times.add(took_ns := now_ns - began_ns)
+        # `took_ns` includes the delay of a busy event loop, and `disk_ns` does not. That delay is a
+        # cost only for writes straight to the segments, whose files cause the loop's work.
+        disk_ns = (sync.returned_ns or now_ns) - began_ns
+        cost_ns = took_ns if awaited and nfiles else disk_ns
+        disk.costs.ended(began_ns + cost_ns, cost_ns, nbytes, nfiles)
+        slow = disk_ns > (HOLDING_NS if nbytes > BACKGROUND_SYNC_BYTES else SLOW_NS)
+        disk.trials.synced(now_ns, nbytes, awaited, not nfiles, took_ns, slow)
+        if awaited and slow:
+            disk.held.add(now_ns // 1_000_000, disk_ns // 1_000_000)
+        if took_ns > SLOW_NS:
+            self.on_slow(took_ns // 1_000_000)
+        self.synced_files += nfiles or 1
+        sync.done(result, error)
 
     def _flush_due(self, log: Log) -> None:
         log.sync.timer = None
@@ -397,6 +417,7 @@ def _call_flushed(log: Log) -> None:
             done(None)
 
 
+@final
 class _SyncAll:
     """One call of `Syncer.sync_all`. As closures, its two steps would form a reference cycle."""
 
