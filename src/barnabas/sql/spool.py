@@ -319,7 +319,7 @@ class Spool:
                 (array("q", b.timestamps) for b in batches), pa.int64()
             ),
             "_partition": lambda: _integers(partitions, pa.int32()),
-            "_offset": lambda: _integers((array("q", b.offsets) for b in batches), pa.int64()),
+            "_offset": lambda: pa.concat_arrays(list(map(_offsets, batches))),
             "_headers": lambda: _headers(check.chunk, count),
         }
         columns = [
@@ -542,6 +542,13 @@ def _filled(number: int, count: int) -> array[int]:
 def _integers(parts: Iterable[array[int]], kind: Any) -> Any:
     data = pa.py_buffer(b"".join(parts))
     return pa.Array.from_buffers(kind, len(data) // kind.byte_width, [None, data])
+
+
+def _offsets(batch: Batch) -> Any:
+    end = batch.next_offset
+    if batch.index(end - len(batch)):  # Compaction has left gaps.
+        return _integers([array("q", batch.offsets)], pa.int64())
+    return pa.arange(end - len(batch), end)
 
 
 def _unparsed(table: Any) -> int:
