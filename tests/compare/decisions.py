@@ -467,6 +467,18 @@ _IDS_ACL = "- {user: registry, operations: [create, read, write], topic: __barna
 _VALUES = [
     *_row(
         "0.7.0",
+        "Without its schema, `Protobuf` could return the values of another field or message.",
+        (
+            ("protobuf without a registry/a wrong URL",),
+            Fails(
+                "RegistryUnavailable: no schema registry answers GET {} after 1 tries at 1 "
+                "address(es), last error: HOST:PORT: status 404, not from a schema registry: HTTP "
+                "404 Not Found; is the URL right, is it running?"
+            ),
+        ),
+    ),
+    *_row(
+        "0.7.0",
         "The registry records its ids in a second topic, so that none is issued twice.",
         (
             ("files/logins.yaml",),
@@ -632,6 +644,14 @@ _GATEWAY = [
         "0.7.0",
         "GitHub's form is stored as its JSON, so that readers can decode it.",
         (("github/form",), Is([_PLACE, [["b'1'", "b'{\"a\":1}'", [_JSON_TYPE, _PUSH]]]])),
+    ),
+    *_row(
+        "0.7.0",
+        "A webhook stores only its sender's headers, since any other may be a proxy's secret.",
+        (
+            ("usual headers",),
+            Is([_PLACE, [[None, "b'{}'", [_FORM, _PUSH, ["user-agent", "b'Hookshot'"]]]]]),
+        ),
     ),
 ]
 
