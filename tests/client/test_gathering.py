@@ -23,7 +23,7 @@ def waits(*reads, interval=INTERVAL, min_bytes=1):
     """The wait after each read. A negative time is that of a read that finds nothing."""
     rule, found = Gathering(interval, min_bytes), []
     for now in reads:
-        rule.read(abs(now), found=now >= 0)
+        rule.read(abs(now), found=10 * (now >= 0))
         found.append(rule.wait_ms(abs(now)))
     return found
 
@@ -34,6 +34,20 @@ def test_only_steady_traffic_waits():
     assert waits(0, 99, 299) == [0, 100, 0]
     assert waits(0, 1, -101, 110) == [0, 100, 0, 0]
     assert waits(0, 0, interval=0) == waits(0, 1, min_bytes=2) == [0, 0]
+
+
+def test_a_sender_that_awaits_the_reader_is_seldom_held_up_and_a_load_is_gathered_again():
+    rule, now, round_trip_ms = Gathering(INTERVAL), 0, 10
+    for _ in range(2_000):
+        rule.read(now, found=1)
+        now += max(rule.wait_ms(now), round_trip_ms)
+    assert now <= 1.1 * 2_000 * round_trip_ms
+    reads, end = [now], now + 50 * INTERVAL
+    while now < end:
+        now += max(rule.wait_ms(now), 1)
+        rule.read(now, found=now - reads[-1])
+        reads.append(now)
+    assert reads[-1] - reads[-11] == 10 * INTERVAL
 
 
 class Reader:
@@ -119,6 +133,19 @@ def test_a_quiet_nodes_record_does_not_wait_and_overtakes_no_earlier_one(seed):
                 assert max(map(reader.read.get, earlier)) <= reader.read[number]
 
     simulate(scenario, brokers=3)
+
+
+@pytest.mark.simulated
+def test_a_record_that_is_sent_when_the_last_was_read_seldom_waits():
+    async def scenario(sim):
+        async with reading(sim, 1) as reader:
+            for number in range(60):
+                await reader.send(0)
+                while number not in reader.read:
+                    await asyncio.sleep(0.005)
+            assert sum(each > PROMPT_MS for each in reader.delays()) <= 5
+
+    simulate(scenario)
 
 
 @pytest.mark.simulated

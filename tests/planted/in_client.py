@@ -27,7 +27,7 @@ BUGS = (
         "a quiet node's record overtakes those that are gathering",
         "A join misses a row that was written before its record.",
         "client/fetching/rounds.py",
-        "        elif self.found:\n",
+        "        elif self.core.found:\n",
         "        elif False:\n",
         (STEADY + "a_quiet_nodes_record_does_not_wait_and_overtakes_no_earlier_one",),
     ),

@@ -126,6 +126,8 @@ class FetchCore:
         """Whether `take` has moved a position without returning records. The caller clears it."""
         self.jumped = False
         """Whether a partition was repositioned or resumed. The caller clears it when it fetches."""
+        self.found = 0
+        """How many offsets the responses have brought. The caller clears it."""
         self.withholds = False
         """Set by the caller while the buffered runs wait for the responses of other nodes."""
 
@@ -350,6 +352,7 @@ class FetchCore:
                 if self.has_reached is None or self.has_reached(name, asked_offset):
                     self._failures.append(damage)
         if state.runs:
+            self.found += state.runs[-1].next_offset - asked_offset
             state.runs.reverse()
             self._ready.append(name)
             self._changed[name] = None

@@ -227,7 +227,7 @@ class Fetcher:
             if data.error_code:
                 problem = f"{error_code(data.error_code).name} for {name[0]}-{name[1]}"
             if data.records:
-                source.last_records_ms, self.rounds.found = now, True
+                source.last_records_ms = now
             leader = data.current_leader
             moved = metadata.moved(*name, leader.leader_id, leader.leader_epoch)
             self.core.received(name, asked.offset, data, now, moved=moved)

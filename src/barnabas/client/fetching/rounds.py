@@ -12,8 +12,8 @@ With `gather.ms`, the rounds of all nodes keep step while `Gathering` finds the 
 | collecting | `_timer` and `_asked` | one that does not wait  | all have answered, or an interval has passed |
 
 A backlog or a seek ends holding too, and the rounds flow again. The application gets the records of
-one collection together. It therefore wakes once, and a join never sees one node's new records while
-another node's older ones are held back.
+one collection together. It therefore wakes once. But a node that answers late includes newer records
+than the others, so the order of arrival across nodes is lost.
 """
 
 from collections.abc import Callable
@@ -102,8 +102,6 @@ class Rounds:
         self._gathering = Gathering(config.gather_ms, config.fetch_min_bytes)
         self._timer: Timer | None = None
         self._asked: list[Source] = []
-        self.found = False
-        """Whether a response has had records since the application was last notified."""
 
     def pump(self) -> bool:
         """Send a Fetch to every node that has none in flight, for the partitions that need data.
@@ -224,7 +222,7 @@ class Rounds:
                 continue
             missing -= 1
             if each.records:
-                source.last_records_ms, self.found = now, True
+                source.last_records_ms = now
             self.core.arrived(asked.name, asked.offset, each, now)
         if missing > 0:
             self._rare.unreachable(source, OMITS)
@@ -251,7 +249,7 @@ class Rounds:
         elif self._timer is None or self._asked:
             if not any(each.busy for each in self._asked):
                 self._deliver()
-        elif self.found:
+        elif self.core.found:
             self._collect()
         else:
             self.notify()
@@ -282,8 +280,8 @@ class Rounds:
         """Give the application what has arrived, and hold the next requests if traffic is steady."""
         self.flow()
         now = self._now_ns() // 1_000_000
-        self._gathering.read(now, found=self.found)
-        self.found = False
+        self._gathering.read(now, found=self.core.found)
+        self.core.found = 0
         if not self.closed and (wait_ms := self._gathering.wait_ms(now)):
             self._timer = self._clock.call_later(wait_ms, self._collect)
         self.notify()

@@ -264,7 +264,7 @@ class Session:
         if is_full or sum(2 * len(p.records or b"") for p in parts) > self._config.fetch_max_bytes:
             self._pace.hurry()
         else:
-            self._pace.read(now, found=count > 0)
+            self._pace.read(now, found=count)
         return self._pace.wait_ms(now)
 
     async def acknowledge(

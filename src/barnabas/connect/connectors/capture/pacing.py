@@ -17,14 +17,14 @@ class Pacer:
 
     def __init__(self, config: Config, context: SourceContext) -> None:
         self._context, self._gathering = context, Gathering(config["gather.ms"])
-        self._found = False
+        self._found = 0
 
     def polled(self, records: Sized, *, is_all: bool) -> None:
         """Note a poll's records. Unless that `is_all` there was, the next poll is due at once."""
-        self._found |= bool(records)
+        self._found += len(records)
         if is_all:
             self._gathering.read(monotonic_ms(), found=self._found)
-            self._found = False
+            self._found = 0
 
     def wait(self) -> int:
         """Wait until the next poll is due, unless the task is behind. Return the milliseconds."""
