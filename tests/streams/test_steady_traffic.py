@@ -5,6 +5,7 @@ from datetime import timedelta
 
 import pytest
 
+from barnabas.client.admin.topics import NewTopic
 from barnabas.serialization import Long, String
 from barnabas.streams import StreamsBuilder, TimeWindows
 from barnabas.streams.config import streams_settings
@@ -25,12 +26,12 @@ def regrouped_windows():
     return builder.build()
 
 
-async def traffic(sim, count):
-    """Send a record every 20 ms or so. Return the requests, without the sender's."""
+async def traffic(sim, count, pause_ms=15):
+    """Send records with a pause after each. Return the requests, without the sender's."""
     before = sim.requests()
     for number in range(count):
         await sim.send("in", [(b"%d" % number, b"x")])
-        await asyncio.sleep(0.015)
+        await asyncio.sleep(pause_ms / 1000)
     found = sim.requests() - before
     found["Produce"] -= count
     return found
@@ -44,11 +45,11 @@ def test_a_transaction_is_written_at_its_commit(interval):
         sim.instance(copying(), EOS | {"commit.interval.ms": interval}).start()
         await traffic(sim, 5)
         await sim.settle()
-        found = await traffic(sim, 150)
+        found = await traffic(sim, 250, pause_ms=8)
         assert 2 <= found["EndTxn"] <= found["Produce"] <= found["EndTxn"] + 1
-        assert found["Fetch"] <= 150 // 2
+        assert found["Fetch"] <= 250 // 3
         await sim.settle()
-        assert len(await sim.rows("out")) == 155
+        assert len(await sim.rows("out")) == 255
 
     StreamWorld().run(scenario)
 
@@ -87,6 +88,45 @@ def test_gathering_takes_nothing_from_max_task_idle_ms():
         assert times == sorted(times) != []
 
     StreamWorld().run(scenario)
+
+
+def test_a_record_from_a_distant_node_is_joined_with_an_earlier_update(monkeypatch):
+    async def scenario(sim):
+        for topic in ("table", "in", "out"):
+            await sim.client(sim.admin.create_topics([NewTopic(topic, 3, 1)]))
+            await sim.client(sim.cluster.topic(topic))
+        leader = sim.cluster.metadata.leader
+        partition = next(n for n in range(3) if leader("table", n) != leader("in", n))
+        builder = StreamsBuilder()
+        builder.stream("in").join(builder.table("table"), lambda value, _: value).to("out")
+        app = sim.instance(builder.build(), AT_LEAST_ONCE | {"fetch.max.wait.ms": 100}).start()
+        await sim.until(lambda: app.running, "it runs")
+        link = {app.host.address, sim.nodes[leader("in", partition) - 1].host.address}
+        usual = sim.world.network.delay_us
+        monkeypatch.setattr(
+            sim.world.network, "delay_us", lambda *ends: usual(*ends) + 25_000 * ({*ends} == link)
+        )
+        for number in range(80):
+            for topic in ("table", "in"):
+                await sim.send(topic, [(b"%d" % number, b"x")], partition=partition)
+        await asyncio.sleep(1)
+        assert len(await sim.rows("out")) == 80
+
+    StreamWorld(brokers=3).run(scenario)
+
+
+def test_a_topology_that_merges_topics_gathers_only_if_it_is_told_to():
+    builder = StreamsBuilder()
+    builder.stream("a").merge(builder.stream("b")).to("out")
+    merging = builder.build()
+    for topology, given, expected in (
+        (regrouped_windows(), {}, 60),
+        (merging, {}, 0),
+        (merging, {"gather.ms": 5}, 5),
+        (merging, {"main.consumer.gather.ms": 60}, 60),
+    ):
+        found = streams_settings(given, {"application_id": "a"}).for_plan(topology.plan("a"))
+        assert found.main.consumer.gather_ms == expected
 
 
 def test_a_global_table_gathers_only_if_its_own_consumer_is_told_to():

@@ -33,8 +33,8 @@ TRANSACTIONS_ADVICE: Final = (
     "To run without transactions, and accept that a crash can count records twice, set "
     "processing.guarantee=at_least_once."
 )
-_BY_PLAN: Final = frozenset({"transaction.timeout.ms", "linger.ms"})
-"""The producer's settings whose defaults depend on the topology."""
+_BY_PLAN: Final = frozenset({"transaction.timeout.ms", "linger.ms", "gather.ms"})
+"""The clients' settings whose defaults depend on the topology."""
 _HANDLERS: Final = {"log_and_fail": log_and_fail, "log_and_continue": log_and_continue}
 _PREFIXES: Final = ("consumer.", "main.consumer.", "restore.consumer.", "producer.", "admin.")
 _MANAGED: Final = {
@@ -135,7 +135,7 @@ class Settings:
     producer: ProducerConfig
     implies_time_limit: bool = False
     """Whether `task.timestamp_after_max_ms` comes from a handler (see `_task_config`)."""
-    of_producer: frozenset[str] = frozenset()
+    given: frozenset[str] = frozenset()
     """The names among `_BY_PLAN` that the user has given."""
     extends_timeout: bool = False
     """Whether the transaction timeout is raised after a step has outlasted it."""
@@ -167,7 +167,7 @@ class Settings:
         extends = False
         if streams.processing_guarantee is None and has_state:
             streams = replace(streams, processing_guarantee="exactly_once_v2")
-            if extends := "transaction.timeout.ms" not in self.of_producer:
+            if extends := "transaction.timeout.ms" not in self.given:
                 needed = streams.commit_interval(behind=True) + consumer.session_timeout_ms
                 timeout = max(producer.transaction_timeout_ms, min(needed, MAX_TIMEOUT_MS))
                 producer = replace(producer, transaction_timeout_ms=timeout)
@@ -178,14 +178,19 @@ class Settings:
                     f"Cannot start: a topology with state uses transactions, and {conflict}. "
                     f"{TRANSACTIONS_ADVICE}"
                 )
-        if streams.exactly_once and "linger.ms" not in self.of_producer:
+        if streams.exactly_once and "linger.ms" not in self.given:
             # Results become visible with the commit, which sends them all. Earlier requests would
             # only cost processor time. The limit is for read_uncommitted readers, in case commits
             # are rare. A full batch or a full buffer is still sent at once.
             linger_ms = 2 * MAX_COMMIT_INTERVAL_MS
             timeout = producer.delivery_timeout_ms + linger_ms
             producer = replace(producer, linger_ms=linger_ms, delivery_timeout_ms=timeout)
-        return replace(self, streams=streams, producer=producer, extends_timeout=extends)
+        if "gather.ms" not in self.given and any(s.merges for s in plan.subtopologies.values()):
+            # Nodes answer at different times, so a gathered record could overtake the update of a
+            # table on another node that it should be joined with.
+            consumer = replace(consumer, gather_ms=0)
+        main = ConsumerSettings(self.main.client, consumer)
+        return replace(self, streams=streams, main=main, producer=producer, extends_timeout=extends)
 
     def transactional(self, transactional_id: str) -> ProducerConfig:
         """Return the producer's settings. Under exactly-once they include `transactional_id`."""
@@ -353,7 +358,8 @@ def _with_clients(
     consumer = merged(consumer, committed, reading, scoped["consumer."])
     if streams.exactly_once:
         consumer |= committed
-    main = consumer_settings(merged({"gather.ms": 60}, consumer, scoped["main.consumer."]), {})
+    of_main = merged(consumer, scoped["main.consumer."])
+    main = consumer_settings(merged({"gather.ms": 60}, of_main), {})
     # A global table that gathered could be older than the records that look it up.
     restoring = merged(consumer, {"gather.ms": 0}, scoped["restore.consumer."], committed)
     restore = consumer_settings(restoring, {})
@@ -370,7 +376,7 @@ def _with_clients(
         ConsumerSettings(restore.client, restore.config),
         producer.client,
         producer.producer,
-        of_producer=_BY_PLAN.intersection([*writing, *scoped["producer."]]),
+        given=_BY_PLAN.intersection([*writing, *scoped["producer."], *of_main]),
     )
 
 

@@ -57,6 +57,11 @@ class SubTopology:
     eager_stores: frozenset[str] = frozenset()
     """Stores whose cache is flushed after each record, because a later step needs every update."""
 
+    @property
+    def merges(self) -> bool:
+        """Whether its tasks may read several topics."""
+        return len(self.sources) > 1 or any(not isinstance(s.topic, str) for s in self.sources)
+
 
 @dataclass(frozen=True, slots=True)
 class Layout:
