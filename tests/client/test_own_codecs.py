@@ -38,7 +38,7 @@ def with_damage(message, version, read):
 @versions(fetch_request.FetchRequest)
 def test_fetch(version):
     asked, gone = Asked(("t", 3), ID, 2**40, 5, 4), Asked(("u", 1), ID, 0, 0, 0)
-    limits = FetchLimits(FetchConfig(2, 3, 4, 5, read_committed=True, client_rack="é"))
+    limits = FetchLimits(FetchConfig(2, 3, 0, 4, 5, read_committed=True, client_rack="é"))
     partition = fetch_request.FetchPartition(3, 5, 2**40, 4 if version >= 12 else -1, -1, 5)
     request = fetch_request.FetchRequest(max_wait_ms=3, min_bytes=2, max_bytes=4, isolation_level=1)
     request.session_id, request.session_epoch, request.rack_id = 7, 8, "é"

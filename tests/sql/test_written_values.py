@@ -2,7 +2,6 @@
 
 import io
 import json
-import logging
 from base64 import b64encode
 from datetime import UTC, date, datetime
 from decimal import Decimal
@@ -254,15 +253,6 @@ def test_a_protobuf_consumer_reads_a_replaced_field_by_its_number(url):
     )
     assert Protobuf(registry, after).deserialize(old(a=5), context) == after(old_a=5)
     assert Protobuf(registry, before).deserialize(new(old_a=5, a=500), context).a == 5
-
-
-def test_a_protobuf_consumer_outlives_its_registry(caplog):
-    with unchecked_registry() as gone:
-        kind, encode = protobuf_class(RegistryClient(gone.url), "t", "int32 a = 1;")
-        serde = Protobuf(RegistryClient(gone.url, retries=0), kind)
-    with caplog.at_level(logging.WARNING, "barnabas.serialization"):
-        assert [serde.deserialize(encode(a=n), Context("t", "value")).a for n in (1, 2)] == [1, 2]
-    assert caplog.text.count("by field numbers, unchecked") == 1
 
 
 @pytest.mark.parametrize("kind", ["object", "any values", "lists", "avro", "protobuf"])

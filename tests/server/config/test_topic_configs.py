@@ -149,7 +149,8 @@ def test_index_interval_bytes() -> None:
         return (size(s, index) - before) // 8
 
     name = "index.interval.bytes"
-    assert seen_at_every_level(entries, name, f"log.{name}", "0") == (0, 2)
+    direct = {"barnabas.disk.route": "segments"}  # From the journal, the files are written later.
+    assert seen_at_every_level(entries, name, f"log.{name}", "0", node=direct) == (0, 2)
 
 
 async def segments_of_ten(s: Session) -> int:
