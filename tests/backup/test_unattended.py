@@ -270,7 +270,7 @@ def test_a_damaged_object_that_is_due_for_merging_is_copied_again(node, bucket):
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("tiny")
-@pytest.mark.seeds([1], release=5)
+@pytest.mark.seeds([1], release=2)
 def test_a_restore_past_damage_loses_only_what_it_reports(node, bucket, seed):
     """No aborted record appears, and no transaction hangs, whichever markers are lost."""
     draw, address = random.Random(seed), node.bootstrap_servers

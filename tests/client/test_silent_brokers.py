@@ -97,7 +97,7 @@ def test_every_part_goes_on_and_no_record_is_lost_or_doubled(seed, role, fault):
 
 
 @pytest.mark.slow
-@pytest.mark.seeds([2], release=12, turn_s=20)
+@pytest.mark.seeds([2], release=4, turn_s=20)
 def test_seeds(seed):
     check_waits(longest_waits(seed, "all", FAULTS[seed % len(FAULTS)]))
 

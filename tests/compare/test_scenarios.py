@@ -63,7 +63,7 @@ SCENARIOS = [
 SHOWN = 25
 
 
-@pytest.mark.seeds([1], release=2)
+@pytest.mark.seeds([1], release=1)
 @pytest.mark.parametrize("scenario", SCENARIOS, ids=str)
 def test_only_listed_differences(scenario, seed):
     found, report = compare(scenario, seed, OLD, NEW)

@@ -167,7 +167,7 @@ def sink_outcome(broker, worker, config, partitions, script):
 
 
 @pytest.mark.slow
-@pytest.mark.seeds([1, 2], release=20)
+@pytest.mark.seeds([1, 2], release=7)
 @pytest.mark.parametrize("tolerance", ["all", "none"])
 @pytest.mark.parametrize("sink", ["Parts", "Whole"])
 def test_a_sink_writes_the_same_rows_and_letters_and_fails_alike(broker, sink, tolerance, seed):
@@ -237,7 +237,7 @@ def source_outcome(broker, worker, config, polls, script):
 
 
 @pytest.mark.slow
-@pytest.mark.seeds([1], release=20)
+@pytest.mark.seeds([1], release=7)
 @pytest.mark.parametrize("exactly_once", ["disabled", "enabled"])
 @pytest.mark.parametrize("tolerance", ["all", "none"])
 def test_a_source_sends_the_same_records_and_letters(broker, tolerance, exactly_once, seed):

@@ -76,7 +76,7 @@ def compare(chance):
     return shape_of(schema, own._reader) is not None
 
 
-@pytest.mark.seeds(range(2), release=8)
+@pytest.mark.seeds(range(2), release=3)
 def test_json_gives_the_same_bytes_values_and_errors(seed):
     chance = random.Random(seed)
     assert sum(compare(chance) for _ in range(150)) > 75

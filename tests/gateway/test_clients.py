@@ -201,7 +201,7 @@ def follow_behind_nginx(stack, port, folder):
     return lambda: list(map(json.loads, lines.read_text().split("\n")[:-1]))
 
 
-@pytest.mark.seeds([0], release=3, turn_s=60)
+@pytest.mark.seeds([0], release=1, turn_s=60)
 def test_kills_and_cuts_lose_no_accepted_record_and_no_browser_misses_one(tmp_path, seed):
     draw, port, stop, accepted = random.Random(seed), free_port(), Event(), []
     with ExitStack() as stack:

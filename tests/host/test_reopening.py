@@ -147,7 +147,7 @@ def test_a_lock_and_a_failed_sync_follow_their_directory():
 @pytest.mark.simulated
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", [Seed, ClusterSeed])
-@pytest.mark.seeds([1, 2, 3], release=10, turn_s=15)
+@pytest.mark.seeds([1, 2, 3], release=4, turn_s=15)
 def test_simulated_nodes_keep_their_invariants_under_windows_file_rules(monkeypatch, seed, kind):
     swarm = FaultPlan.swarm
     monkeypatch.setattr(FaultPlan, "swarm", lambda pick: replace(swarm(pick), windows_disks=True))

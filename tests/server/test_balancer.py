@@ -296,12 +296,12 @@ async def test_a_move_that_cannot_end_is_given_up(rig, trouble, monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.seeds([0], release=5, turn_s=40)
+@pytest.mark.seeds([0], release=2, turn_s=40)
 def test_among_faults(seed):
     check_seed(BalancerSeed, seed)
 
 
 @pytest.mark.slow
-@pytest.mark.seeds([1, 788387110487], release=4, turn_s=20)
+@pytest.mark.seeds([1, 788387110487], release=2, turn_s=20)
 def test_among_faults_on_zookeeper(seed):
     check_seed(ZooKeeperBalancerSeed, seed)

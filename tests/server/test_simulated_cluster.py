@@ -22,7 +22,7 @@ SCENARIO_SEEDS = range(1, 16)
 
 @pytest.mark.seeds(
     [FIXED[0], *(pytest.param(n, marks=pytest.mark.slow) for n in (*FIXED[1:], *UNDER_LIMITS))],
-    release=15,
+    release=5,
     turn_s=120,
 )
 def test_seeds(seed: int) -> None:

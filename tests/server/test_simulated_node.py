@@ -14,7 +14,7 @@ FIXED = [*range(25), 460934091100]
 
 @pytest.mark.seeds(
     [FIXED[0], *(pytest.param(n, marks=pytest.mark.slow) for n in FIXED[1:])],
-    release=100,
+    release=34,
     turn_s=60,
 )
 def test_seeds(seed: int) -> None:

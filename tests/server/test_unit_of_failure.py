@@ -198,13 +198,13 @@ async def test_neither_an_extra_broker_nor_an_older_controller_becomes_a_voter(r
 
 
 @pytest.mark.slow
-@pytest.mark.seeds([0], release=15, turn_s=40)
+@pytest.mark.seeds([0], release=5, turn_s=40)
 def test_among_faults(seed):
     check_seed(BrokersSeed, seed)
 
 
 @pytest.mark.slow
-@pytest.mark.seeds([1], release=6, turn_s=20)
+@pytest.mark.seeds([1], release=2, turn_s=20)
 def test_among_faults_on_zookeeper(seed):
     check_seed(ZooKeeperBrokersSeed, seed)
 

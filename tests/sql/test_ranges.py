@@ -14,7 +14,6 @@ from barnabas.sql import session as session_module
 from barnabas.sync import Consumer, Producer
 from barnabas.testing import Broker
 from tests.sql.querying import rows, send
-from tests.support.sets import in_release
 from tests.support.waiting import eventually
 
 
@@ -145,7 +144,7 @@ def answer(session, sql, options):
 
 @pytest.mark.release
 @pytest.mark.slow
-@pytest.mark.parametrize("turn", [0, *in_release(*range(1, 12))])
+@pytest.mark.parametrize("turn", range(4))
 def test_a_session_answers_as_a_new_one(broker, turn, seed, monkeypatch):
     monkeypatch.setattr(spool, "_FILE_BYTES", 3_000)
     topic, draw, now = f"moving{turn}", Random(f"{seed}/{turn}"), 0

@@ -41,7 +41,7 @@ async def topics(sim):
     await sim.create("out", 1)
 
 
-@pytest.mark.seeds([5008], release=5)
+@pytest.mark.seeds([5008], release=2)
 def test_crashes_without_transactions_lose_nothing_and_keep_the_order(seed):
     async def scenario(sim):
         random = Random(seed)

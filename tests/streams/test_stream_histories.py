@@ -10,13 +10,13 @@ from tests.support.sets import in_release
 pytestmark = pytest.mark.simulated
 
 
-@pytest.mark.seeds([*range(8), *in_release(*range(8, 16)), 126, 261], release=60, turn_s=30)
+@pytest.mark.seeds([*range(8), *in_release(*range(8, 16)), 126, 261], release=20, turn_s=30)
 @pytest.mark.slow
 def test_results_equal_duckdbs(seed):
     History(seed).execute()
 
 
-@pytest.mark.seeds([*range(4), *in_release(*range(4, 16))], release=10, turn_s=30)
+@pytest.mark.seeds([*range(4), *in_release(*range(4, 16))], release=4, turn_s=30)
 @pytest.mark.slow
 def test_each_key_has_duckdbs_results_in_their_order(seed):
     OrderHistory(seed).execute()

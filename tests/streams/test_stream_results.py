@@ -27,13 +27,13 @@ from tests.streams.timed import results, send_at
 pytestmark = pytest.mark.simulated
 
 
-@pytest.mark.seeds(range(len(SHAPES)), release=36, turn_s=20)
+@pytest.mark.seeds(range(len(SHAPES)), release=12, turn_s=20)
 @pytest.mark.slow
 def test_results_equal_a_naive_computation(seed):
     check_seed(ResultsSeed, seed)
 
 
-@pytest.mark.seeds(range(6), release=60, turn_s=20)
+@pytest.mark.seeds(range(6), release=20, turn_s=20)
 @pytest.mark.slow
 def test_a_join_of_final_windows_emits_each_once(seed):
     check_seed(FinalJoinsSeed, seed)

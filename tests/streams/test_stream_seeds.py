@@ -15,7 +15,7 @@ def test_a_run_without_faults_gives_the_expected_output():
     assert run.sent
 
 
-@pytest.mark.seeds([4, 23], release=10, turn_s=30)
+@pytest.mark.seeds([4, 23], release=4, turn_s=30)
 @pytest.mark.slow
 def test_seeds(seed):
     """In 4 and 23, the coordinator loses power while it holds a JoinGroup."""

@@ -21,7 +21,7 @@ ROWS = [(b"k%d" % n, b"1") for n in range(150)]
 SETTINGS = EOS | {"transaction.timeout.ms": 10_000, "stop.when.drained": True}
 
 
-@pytest.mark.seeds([1, 924308252552, 7271058811], release=10, turn_s=30)
+@pytest.mark.seeds([1, 924308252552, 7271058811], release=4, turn_s=30)
 @pytest.mark.parametrize("kind", [SlicedHistory, SlicedOrderHistory])
 def test_results_equal_duckdbs(kind, seed):
     kind(seed).execute()

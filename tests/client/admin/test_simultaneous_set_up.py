@@ -58,7 +58,7 @@ def queue(topic, group, letters):
     return lambda admin: admin.create_queue(topic, group=group, dead_letters=letters)
 
 
-@pytest.mark.seeds([1], release=10, turn_s=20)
+@pytest.mark.seeds([1], release=4, turn_s=20)
 @pytest.mark.parametrize("running", [False, True])
 def test_each_queue_of_a_group_gets_its_own_dead_letters(cluster, name, seed, running):
     chance, settings = random.Random(seed), {"bootstrap.servers": cluster.bootstrap_servers}

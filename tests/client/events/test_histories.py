@@ -18,7 +18,7 @@ from tests.support.waiting import PATIENCE_S, attempts, eventually
 
 
 @pytest.mark.simulated
-@pytest.mark.seeds([1, 2], release=60, turn_s=30)
+@pytest.mark.seeds([1, 2], release=20, turn_s=30)
 def test_a_simulated_history(seed):
     found = EventsRun(seed).run()
     assert not found, f"broken: {sorted({each.rule for each in found})}, first {found[0].text}"

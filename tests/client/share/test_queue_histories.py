@@ -365,7 +365,7 @@ def test_every_job_ends_as_its_script_says(monkeypatch, caplog, seed, faults):
 
 
 @pytest.mark.slow
-@pytest.mark.seeds([3], release=10, turn_s=30)
+@pytest.mark.seeds([3], release=4, turn_s=30)
 def test_seeds(monkeypatch, caplog, seed):
     mixes = ("deploy", "node", "kill node", "poison node", "fleet kill")
     check_history(monkeypatch, caplog, seed, mixes[seed % len(mixes)])

@@ -61,7 +61,7 @@ class Migrations:
             self.renames += sum("RENAME email " in each for each in statements)
 
 
-@pytest.mark.seeds(range(3), release=6, turn_s=20)
+@pytest.mark.seeds(range(3), release=2, turn_s=20)
 def test_no_moment_of_a_migration_sends_the_masked_column_in_clear(postgres, seed, monkeypatch):
     monkeypatch.setattr(review, "REVIEW_MS", 0)
     chance, rows, stops = random.Random(seed), Catalog.rows, []

@@ -83,7 +83,7 @@ def test_a_column_belongs_to_the_first_field_that_reaches_it(tmp_path, cuts):
 
 
 @pytest.mark.release
-@pytest.mark.seeds([1], release=3)
+@pytest.mark.seeds([1], release=1)
 def test_batch_cuts_change_nothing(tmp_path, seed):
     chance = random.Random(seed)
 

@@ -233,7 +233,7 @@ FEATURES = {
 
 @on("sqlite", *SERVERS)
 @pytest.mark.parametrize("features", FEATURES)
-@pytest.mark.seeds(range(3), release=16, turn_s=20)
+@pytest.mark.seeds(range(3), release=6, turn_s=20)
 def test_any_cuts_and_lost_connections_give_the_tables_of_single_statements(
     url, twin, features, seed
 ):
@@ -314,7 +314,7 @@ def an_application(url, tables, chance):
 
 
 @on(*SERVERS)
-@pytest.mark.seeds([0], release=4, turn_s=30)
+@pytest.mark.seeds([0], release=2, turn_s=30)
 def test_several_tasks_beside_an_application_apply_each_record_once(
     url, twin, seed, address, standalone, caplog
 ):

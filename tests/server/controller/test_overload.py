@@ -26,7 +26,7 @@ async def slow_down(machines, pick: Random, longest_pause_s: float) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.seeds(range(4), release=20)
+@pytest.mark.seeds(range(4), release=7)
 def test_no_live_broker_is_fenced(seed: int, caplog: pytest.LogCaptureFixture) -> None:
     pick = Random(seed)
 

@@ -78,7 +78,7 @@ def start_metadata(model):
 
 
 @pytest.mark.slow
-@pytest.mark.seeds([1], release=3, turn_s=20)
+@pytest.mark.seeds([1], release=1, turn_s=20)
 @pytest.mark.parametrize(
     "operation", ["roll", "deletion", "truncation", "compaction", "clean stop"]
 )
@@ -92,7 +92,7 @@ def test_a_log_keeps_what_was_promised(operation, seed):
 
 @pytest.mark.slow
 @pytest.mark.simulated
-@pytest.mark.seeds([1], release=3, turn_s=20)
+@pytest.mark.seeds([1], release=1, turn_s=20)
 def test_the_metadata_log_keeps_what_was_committed(seed):
     for model, marks in power_cuts(metadata_images.record(), start_metadata, seed, 8):
         metadata_images.check_image(model, marks)

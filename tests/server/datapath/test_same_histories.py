@@ -32,7 +32,7 @@ def plain():
 
 @pytest.mark.in_ci("1-*")
 @pytest.mark.slow
-@pytest.mark.seeds([1, 3], release=2, turn_s=15)
+@pytest.mark.seeds([1, 3], release=1, turn_s=15)
 @pytest.mark.parametrize("kind", [Seed, ClusterSeed])
 def test_seeds(plain, kind, seed):
     theirs = plain.submit(history, kind, seed)

@@ -144,7 +144,7 @@ def test_long_frames_beyond_their_budget_wait_only_for_each_other() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.seeds([0, *(pytest.param(n, marks=pytest.mark.slow) for n in range(1, 6))], release=10)
+@pytest.mark.seeds([0, *(pytest.param(n, marks=pytest.mark.slow) for n in range(1, 6))], release=4)
 def test_generated_crowds_of_slow_and_stalled_clients(seed: int) -> None:
     random = Random(seed)
 

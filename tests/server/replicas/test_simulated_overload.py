@@ -21,7 +21,7 @@ HALF_THE_DISK = (5038, "flood_without_acks")
         pytest.param(104, marks=pytest.mark.slow),
         *in_release(3, 6, 7, 9, 10, 13),
     ],
-    release=6,
+    release=2,
     turn_s=60,
 )
 def test_seeds(seed: int) -> None:

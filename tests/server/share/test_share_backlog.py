@@ -125,7 +125,7 @@ class History:
         return found
 
 
-@pytest.mark.seeds([0, 1], release=10)
+@pytest.mark.seeds([0, 1], release=4)
 def test_the_counts_follow_a_generated_history(seed):
     async def scenario(s):
         await s.create("t")

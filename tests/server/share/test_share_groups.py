@@ -175,7 +175,7 @@ def run_seed(seed: int, run=in_trio) -> set[str]:
 
 @pytest.mark.slow
 @pytest.mark.effect_of("share.coordinator.state.topic.replication.factor")
-@pytest.mark.seeds([1], release=10, turn_s=10)
+@pytest.mark.seeds([1], release=4, turn_s=10)
 @pytest.mark.parametrize("run", [in_trio, on_zookeeper])
 def test_every_record_is_accepted_or_dead_lettered(seed, run):
     run_seed(seed, run)

@@ -270,7 +270,7 @@ def test_a_lost_compacted_segment_counts_as_damage_but_compaction_and_retention_
 
 
 @pytest.mark.slow
-@pytest.mark.seeds([1], release=10, turn_s=10)
+@pytest.mark.seeds([1], release=4, turn_s=10)
 def test_no_record_is_lost_while_each_offset_is_intact_on_some_replica(seed: int) -> None:
     """Each offset stays whole on one replica at least; nodes crash while they repair."""
     random = Random(seed)

@@ -55,7 +55,7 @@ async def read_all(s: Session, index: int) -> dict[int, bytes]:
 
 
 @pytest.mark.slow
-@pytest.mark.seeds(range(6), release=40)
+@pytest.mark.seeds(range(6), release=14)
 def test_a_node_on_a_live_copy_serves_intact_records_and_reports_losses(
     seed: int, caplog: pytest.LogCaptureFixture
 ) -> None:

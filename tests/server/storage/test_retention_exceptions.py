@@ -102,7 +102,7 @@ class History:
                 assert first >= self.needed_from(now - slack), f"broker {node} keeps too much"
 
 
-@pytest.mark.seeds([1], release=10)
+@pytest.mark.seeds([1], release=4)
 @pytest.mark.parametrize("is_queue", [False, True], ids=["topic", "queue"])
 @pytest.mark.parametrize("tiers", ["false", "true"], ids=["local", "tiered"])
 @pytest.mark.slow

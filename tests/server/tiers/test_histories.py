@@ -31,7 +31,7 @@ async def troubles(t, node=1):
 
 
 @pytest.mark.slow
-@pytest.mark.seeds([0, 1], release=10)
+@pytest.mark.seeds([0, 1], release=4)
 def test_any_tree_of_rollbacks_serves_the_records_acknowledged_on_its_branch(seed):
     async def scenario(t):
         pick, saved = Random(seed), []

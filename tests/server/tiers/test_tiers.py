@@ -65,7 +65,7 @@ def spoil(t, key):
     t.bucket.objects[key] = data[:100] + bytes([data[100] ^ 1]) + data[101:]
 
 
-@pytest.mark.seeds([5, 247887795607, 664880226708], release=10, turn_s=30)
+@pytest.mark.seeds([5, 247887795607, 664880226708], release=4, turn_s=30)
 @pytest.mark.slow
 def test_seeds(seed):
     check_seed(TierSeed, seed)

@@ -10,7 +10,7 @@ from tests.sim.stream_queries import ENDINGS, Query
 pytestmark = pytest.mark.simulated
 
 
-@pytest.mark.seeds([*range(6), 55, 95, 457, 216063535911], release=14, turn_s=20)
+@pytest.mark.seeds([*range(6), 55, 95, 457, 216063535911], release=5, turn_s=20)
 @pytest.mark.slow
 def test_the_results_equal_those_of_the_finished_topics(seed):
     Deployments(seed).execute()

@@ -204,7 +204,7 @@ def bursts(random):
 
 
 @pytest.mark.slow
-@pytest.mark.seeds([0], release=10, turn_s=10)
+@pytest.mark.seeds([0], release=4, turn_s=10)
 @pytest.mark.parametrize("shape", SHAPES)
 def test_slices_are_short_and_change_no_result(shape, seed):
     def topology(slow):

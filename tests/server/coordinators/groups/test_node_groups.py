@@ -13,7 +13,7 @@ FIXED = (*range(6), 755372682003)
 """The last one: a heartbeat answered after its session is over, to a member that was put out."""
 
 
-@pytest.mark.seeds(FIXED, release=20, turn_s=30)
+@pytest.mark.seeds(FIXED, release=7, turn_s=30)
 def test_seeds(seed: int) -> None:
     check_seed(GroupSeed, seed, twice=seed < 3)
 

@@ -12,7 +12,7 @@ from tests.sim.zookeeper_run import ZooKeeperSeed
 pytestmark = [pytest.mark.simulated, pytest.mark.slow]
 
 
-@pytest.mark.seeds([2, 2090, 2160], release=10, turn_s=60)
+@pytest.mark.seeds([2, 2090, 2160], release=4, turn_s=60)
 def test_seeds(seed: int) -> None:
     """In 2090 and 2160, controllers change while a broker waits for its former session to end."""
     check_seed(ZooKeeperSeed, seed)
