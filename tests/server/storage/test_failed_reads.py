@@ -17,6 +17,8 @@ from tests.sim.replica_faults import PATH, in_trio
 pytestmark = pytest.mark.simulated
 
 VALUES = [b"%d" % number * 600 for number in range(4)]
+# These tests are about a log's own recovery. A start that can't restore the journal stops instead.
+DIRECT = {"barnabas.disk.route": "segments"}
 
 
 def leader_of(cluster, topic: str) -> int:
@@ -45,7 +47,7 @@ def test_a_partition_that_cannot_be_opened_is_served_once_it_can(end, skip, capl
         await s.sleep(3_000)
         assert await everything(s, "t") == VALUES
 
-    calm(scenario)
+    calm(scenario, DIRECT)
     assert "/data/t-0/" in said(caplog, "can't read t-0")[0]
 
 
@@ -102,7 +104,7 @@ def test_a_leader_that_cannot_open_its_log_hands_over() -> None:
         assert log_of(cluster[1], "t").end_offset == 1
         assert not cluster.violations
 
-    in_cluster(scenario, {})
+    in_cluster(scenario, DIRECT)
 
 
 @pytest.mark.slow
