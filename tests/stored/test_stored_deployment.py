@@ -40,5 +40,6 @@ def test_every_part_keeps_its_login_and_apply_changes_no_right(tmp_path):
             eventually(lambda: each.list_consumer_group_offsets(["connect-out"])["connect-out"])
 
         changes = re.findall(r"(?m)^[+~-] (?!file).*", apply(tmp_path, admin, worker))
-        assert changes == [f"+ topic pushes: max.message.bytes {26 << 20}"]
+        limit = f"+ topic pushes: max.message.bytes {26 << 20}"
+        assert changes == [limit, "~ webhook github: keep_headers"]
         assert [load_properties(each) for each in paths] == [api, report]
