@@ -135,13 +135,13 @@ def test_slow_brokers_keep_their_requests(seed, seen):
 @pytest.mark.slow
 def test_brokers_that_answer_late_are_soon_left_in_peace(seen):
     async def scenario(nodes):
-        await nodes.create("t", [1, 2, 3], [2, 3, 1], [3, 1, 2])
+        await nodes.create("t", [1, 2, 3], [2, 3, 1])  # Broker 3 leads nothing, so it can be asked.
         async with sending(nodes, 2) as sender:
             for machine in nodes.machines:
                 machine.host.disk.faults.stall_us = 1_400_000
             began = asyncio.get_running_loop().time()
             for number in range(1, 11):
-                await asyncio.gather(*[await send(sender, number, each) for each in range(3)])
+                await asyncio.gather(*[await send(sender, number, each) for each in range(2)])
             assert asyncio.get_running_loop().time() - began > 13
             for machine in nodes.machines:
                 machine.host.disk.faults.stall_us = 0
