@@ -200,7 +200,7 @@ def test_debeziums_sink_skips_deletes_and_truncates_only_if_asked(tmp_path, aske
 
 @pytest.mark.parametrize("name", ["mysql.MySql", "mariadb.MariaDb", "postgresql.Postgres"])
 @pytest.mark.parametrize("history", ["new", "has run", "lossy"])
-def test_only_capture_that_has_run_or_asks_for_it_keeps_debeziums_losses(name, history):
+def test_only_capture_that_asks_for_it_keeps_debeziums_losses(name, history):
     safe = {"snapshot.on.schema.change": True}
     lossy = {"snapshot.on.schema.change": False}
     if "Postgres" not in name:
@@ -217,5 +217,5 @@ def test_only_capture_that_has_run_or_asks_for_it_keeps_debeziums_losses(name, h
         spec = load(config, WorkerConfig({}), Plugins())
         kept = asyncio.run(output_forms.kept_defaults(Mock(offsets=offsets), spec))
         task = load(config | kept, WorkerConfig({}), Plugins()).config
-        assert {key: task[key] for key in safe} == (safe if history == "new" else lossy)
+        assert {key: task[key] for key in safe} == (lossy if history == "lossy" else safe)
         stored["c"] = [({}, {"pos": 9})]

@@ -59,7 +59,10 @@ _TOMBSTONE: Final = "a tombstone (behavior.on.null.values=ignore skips it)"
 _NEW_FIELD: Final = "a registry or sink that refuses a column which was left out so far"
 STOPS: Final = {
     "PostgresSource": f"{_CAPTURE_STOPS}; an interval with months; {_NEW_FIELD}",
-    "MySqlSource": _CAPTURE_STOPS,
+    "MySqlSource": (
+        f"{_CAPTURE_STOPS}; a date of zeros (zero.date.handling.mode=null replaces it); a "
+        "cascade that the server does not log (cascade.handling.mode=warn goes on without it)"
+    ),
     "SqlSource": f"a number that a double can't hold; {_NEW_FIELD}",
     "SqlSink": f"{_ROUNDS}; a delete or TRUNCATE that it can't apply; a null in a NOT NULL column",
     "IcebergSink": (

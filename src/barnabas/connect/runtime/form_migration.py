@@ -79,16 +79,9 @@ async def earlier_form(worker: Worker, spec: ConnectorSpec) -> str | None:
 
 
 def earlier_defaults(spec: ConnectorSpec) -> dict[str, str]:
-    """Return the defaults of earlier releases that have changed and matter to this config.
-
-    Change capture keeps its own, because the log can expire while a task is stopped, and a
-    snapshot would send rows that its readers don't expect.
-    """
-    config, names = spec.config, _built_in_names(spec.cls)
-    if "CaptureSource" in names and spec.form == JAVA and not spec.lossy:
-        of_mysql = {"zero.date.handling.mode": "null", "cascade.handling.mode": "warn"}
-        return {"snapshot.on.schema.change": "false"} | (of_mysql if "MySqlSource" in names else {})
-    if "SqlSource" not in names or forms.SqlSource(config).jdbc_types:
+    """Return the defaults of earlier releases that have changed and matter to this config."""
+    config = spec.config
+    if "SqlSource" not in _built_in_names(spec.cls) or forms.SqlSource(config).jdbc_types:
         return {}
     from barnabas.connect.connectors.sql.querier import MIN_SCALE
 

@@ -121,15 +121,11 @@ async def kept_defaults(worker: Worker, spec: ConnectorSpec) -> dict[str, str]:
     if not (defaults := form_migration.earlier_defaults(spec)):
         return {}
     key = _key(spec) | {"choice": "defaults"}
-    kept = {k: v for k, v in defaults.items() if k not in spec.raw}
     choice = next((at for k, at in await worker.offsets.read(RECORDS, None) if k == key), None)
     if choice is None:
         choice = {"earlier": await form_migration.has_run(worker, spec)}
         await worker.offsets.write(RECORDS, None, [(key, choice)])
-        if choice["earlier"] and kept:
-            text = "%s has run before, so it keeps %s. New connectors have defaults that lose less."
-            _log.warning(text, spec.name, ", ".join(map("=".join, kept.items())))
-    return kept if choice["earlier"] else {}
+    return {k: v for k, v in defaults.items() if k not in spec.raw} if choice["earlier"] else {}
 
 
 def _key(spec: ConnectorSpec) -> dict[str, str]:
