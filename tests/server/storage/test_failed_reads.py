@@ -51,6 +51,23 @@ def test_a_partition_that_cannot_be_opened_is_served_once_it_can(end, skip, capl
     assert "/data/t-0/" in said(caplog, "can't read t-0")[0]
 
 
+def test_a_start_that_cannot_read_a_partition_of_the_journal_keeps_the_journal(caplog) -> None:
+    async def scenario(s: Session) -> None:
+        await s.create("t")
+        await s.produce("t", s.batch(b"kept"))
+        rules = s.node.host.disk.faults.rules
+        s.hang_up()
+        s.node.kill()
+        rules.append(DiskFault("read", errno.EIO, "/t-0/", times=-1))
+        assert not await s.node.start()
+        rules.clear()
+        assert await s.node.start()
+        assert await s.values("t") == [b"kept"]
+
+    calm(scenario)
+    assert "/data/t-0/partition.metadata" in caplog.text
+
+
 def test_a_stop_is_not_clean_while_a_recovery_is_unfinished() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
