@@ -39,6 +39,8 @@ SCENARIOS = [
     Scenario("streams.joins_and_windows"),
     Scenario("streams.bad_records"),
     Scenario("streams.defaults"),
+    Scenario("steady.join_across_nodes"),
+    Scenario("steady.requests_and_replies"),
     Scenario("starting.readers"),
     Scenario("keeping.over_days"),
     Scenario("programs.endings"),
