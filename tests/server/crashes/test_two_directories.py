@@ -20,6 +20,8 @@ pytestmark = [pytest.mark.processes, pytest.mark.slow]
 
 WRITES = 2000
 SERVED_ON = 20
+FILES = {"auto": "barnabas.1.journal", "segments": f"lost-0/{0:020d}.log"}
+"""The file that takes a lone partition's small writes, by `barnabas.disk.route`."""
 
 
 def batch(size: int = 100) -> bytes:
@@ -92,11 +94,12 @@ def check_afterwards(node: Target, written: dict[str, int]) -> None:
 @pytest.mark.release
 @pytest.mark.interop  # needs strace
 @pytest.mark.parametrize(("kind", "error"), [("sync", "EIO"), ("write", "EIO")])
-def test_a_directory_whose_disk_fails(tmp_path: Path, kind: str, error: str) -> None:
+@pytest.mark.parametrize("route", FILES)
+def test_a_directory_whose_disk_fails(tmp_path: Path, kind: str, error: str, route: str) -> None:
     second = tmp_path / "second"
-    settings = dirs(tmp_path / "data", second)
-    failing = TracedNode(tmp_path, kind, f"error={error}:when=5+", settings)
-    failing.only = second / "lost-0" / f"{0:020d}.log"
+    settings = dirs(tmp_path / "data", second) | {"barnabas.disk.route": route}
+    failing = TracedNode(tmp_path, kind, f"error={error}:when=10+", settings)
+    failing.only = second / FILES[route]
     with failing:
         written = make_topics(failing, second)
         with failing.connect() as client:
