@@ -51,7 +51,7 @@ def test_a_partition_that_cannot_be_opened_is_served_once_it_can(end, skip, capl
     assert "/data/t-0/" in said(caplog, "can't read t-0")[0]
 
 
-def test_a_start_that_cannot_read_a_partition_of_the_journal_keeps_the_journal(caplog) -> None:
+def test_a_start_that_cannot_read_a_partition_of_the_journal_keeps_the_journal() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         await s.produce("t", s.batch(b"kept"))
@@ -59,13 +59,13 @@ def test_a_start_that_cannot_read_a_partition_of_the_journal_keeps_the_journal(c
         s.hang_up()
         s.node.kill()
         rules.append(DiskFault("read", errno.EIO, "/t-0/", times=-1))
-        assert not await s.node.start()
+        with pytest.raises(OSError, match=r"/data/t-0/partition\.metadata"):
+            await s.node.start()
         rules.clear()
         assert await s.node.start()
         assert await s.values("t") == [b"kept"]
 
     calm(scenario)
-    assert "/data/t-0/partition.metadata" in caplog.text
 
 
 def test_a_stop_is_not_clean_while_a_recovery_is_unfinished() -> None:
