@@ -136,7 +136,8 @@ class Shop:
             except OSError:  # The API is being replaced, and has not taken the order.
                 continue
             if status == 201:
-                self.accepted[(order := json.loads(text))["id"]] = order
+                stored = json.loads(text)
+                self.accepted[stored["id"]] = stored
             else:
                 self.failures.append(text)
 

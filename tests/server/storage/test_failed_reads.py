@@ -61,6 +61,7 @@ def test_a_start_that_cannot_read_a_partition_of_the_journal_keeps_the_journal()
         rules.append(DiskFault("read", errno.EIO, "/t-0/", times=-1))
         with pytest.raises(OSError, match=r"/data/t-0/partition\.metadata"):
             await s.node.start()
+        s.node.kill()
         rules.clear()
         assert await s.node.start()
         assert await s.values("t") == [b"kept"]
