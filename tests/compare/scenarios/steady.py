@@ -8,6 +8,8 @@ from barnabas.streams import KafkaStreams, StreamsBuilder
 from barnabas.sync import Admin, Consumer, Producer
 from barnabas.testing import Broker, Cluster
 from tests.compare.processes import SMALL
+from tests.compare.scenarios.switching import Tunnel
+from tests.support.ports import free_port
 from tests.support.waiting import PATIENCE_S
 
 RECORDS = 80
@@ -31,22 +33,30 @@ def _next_key(consumer):
 
 
 def join_across_nodes(seen, _chance):
-    """Each record follows the update of its row, but comes from a node that answers later."""
+    """Each record follows the update of its row, but comes from a node that Streams reaches later."""
     builder = StreamsBuilder()
     builder.stream("in").left_join(builder.table("table"), lambda _, row: row or b"no row").to(
         "out"
     )
-    with Cluster(3, SMALL) as cluster:
+    with Cluster(1, SMALL) as cluster:
+        port = free_port()
+        tunnel = Tunnel(port, slow=b"steady")
+        cluster.add_broker(
+            {
+                "listeners": f"PLAINTEXT://127.0.0.1:{port}",
+                "advertised.listeners": f"PLAINTEXT://{tunnel.address}",
+            }
+        )
         with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
-            places = {"table": 1, "in": 2, "out": 3}
+            places = {"table": 1, "in": 2, "out": 1}
             admin.create_topics([NewTopic(t, assignments={0: [n]}) for t, n in places.items()])
-        cluster.node(2).faults.delay("Fetch", 0.025, times=10**6)
         with _running(builder, cluster.bootstrap_servers) as (producer, consumer):
             producer.send("in", b"x", key=b"first")
             _next_key(consumer)
             for number in range(RECORDS):
                 for topic in ("table", "in"):
                     producer.send(topic, b"x", key=b"%d" % number).result()
+                time.sleep(0.005)
             joined = []
             while len(joined) < RECORDS:
                 joined += consumer.get_many(timeout_ms=PATIENCE_S * 1000)

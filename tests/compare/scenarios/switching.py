@@ -29,10 +29,12 @@ class Tunnel:
     """A TCP forward to the port `target`, like a load balancer. `sent` has all that clients sent.
 
     Once a connection has carried the bytes `held`, its responses wait until `released` is set. With
-    `b""`, a new connection does not even reach the broker until then.
+    `b""`, a new connection does not even reach the broker until then. Once it has carried the bytes
+    `slow`, each request takes 25 ms to arrive.
     """
 
-    def __init__(self, target, held=None):
+    def __init__(self, target, held=None, slow=None):
+        self._slow = slow
         self.target, self.held, self.released, self.sent = target, held, Event(), []
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.address = f"127.0.0.1:{self._listener.getsockname()[1]}"
@@ -53,13 +55,18 @@ class Tunnel:
             if held is not None and held in sent:
                 self.released.wait()
 
+        def note(request):
+            sent.extend(request)
+            if self._slow is not None and self._slow in sent:
+                time.sleep(0.025)
+
         wait_if_held()
         with (
             client,
             suppress(OSError),
             socket.create_connection(("127.0.0.1", self.target)) as broker,
         ):
-            Thread(target=_copy, args=[client, broker, sent.extend], daemon=True).start()
+            Thread(target=_copy, args=[client, broker, note], daemon=True).start()
             _copy(broker, client, wait_if_held)
 
 
