@@ -217,6 +217,39 @@ def test_a_denial_by_prefix_or_wildcard_follows_the_acl_that_it_limits(clusters,
     assert created == [acl("source.pay", *e) for e in (("*", allow), ("ann", deny), ("bob", deny))]
 
 
+@pytest.mark.parametrize("denied", ["WRITE", "ALTER_CONFIGS", "READ"])
+def test_a_wide_denial_that_limits_no_copied_acl_leaves_the_target_open(denied):
+    def acl(name, user, operation, permission):
+        return admin.AclBinding(
+            resource_type=admin.AclResourceType.TOPIC,
+            name=name,
+            principal=f"User:{user}",
+            operation=admin.Operation[operation],
+            permission=admin.Permission[permission],
+        )
+
+    config = {
+        "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "allow.everyone.if.no.acl.found": True,
+    }
+    acls = [acl("*", "*", "ALL", "ALLOW"), acl("pay", "ann", "READ", "ALLOW")]
+    denial = acl("*", "bob" if denied == "READ" else "*", denied, "DENY")
+    with (
+        Broker(config) as old,
+        Broker(config) as new,
+        Admin(bootstrap_servers=old.bootstrap_servers) as source,
+        Admin(bootstrap_servers=new.bootstrap_servers) as target,
+    ):
+        old.create_topic("pay")
+        old.create_topic("orders")
+        source.create_acls([*acls, denial])
+        with mirror((old, new), "pay,orders") as mirroring:
+            mirroring.task._sync_acls()
+        copied_acls = eventually(lambda: target.describe_acls(admin.AclBindingFilter()))
+        assert list(copied_acls) == [acl("source.pay", "ann", "READ", "ALLOW")]
+        fill(new, "source.orders", b"taken")
+
+
 def test_strict_retention_is_not_copied_since_the_target_may_not_know_it(clusters):
     configs = {"barnabas.strict.retention": "true", "retention.ms": "900000"}
     clusters[0].create_topic("strict", configs=configs)

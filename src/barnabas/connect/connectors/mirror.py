@@ -565,27 +565,28 @@ class MirrorSource(MirrorConnector):
         """Copy the topics' ACLs without write permission, because only the mirror may write a copy.
 
         An ACL that allows WRITE is left out, and one that allows ALL is reduced to READ. A denial
-        by prefix or wildcard is copied for each of its topics, since it limits what is allowed.
+        by prefix or wildcard is copied only where it limits a copied ACL. Any other, such as one
+        that makes the source read-only, could lock the mirror and all clients out of the copies.
         """
         literal = admin.PatternType.LITERAL
         try:
-            copies = []
-            for acl in self._source.describe_acls(
-                admin.AclBindingFilter(admin.AclResourceType.TOPIC)
-            ):
+            acls = self._source.describe_acls(admin.AclBindingFilter(admin.AclResourceType.TOPIC))
+            copies, wide_denials = [], []
+            for acl in acls:
                 allows = acl.permission == admin.Permission.ALLOW
-                if allows and acl.operation == admin.Operation.WRITE:
-                    continue
-                topics = [acl.name] if acl.name in self._topics else []
                 if acl.pattern_type != literal or acl.name == "*":
-                    prefix = "" if acl.pattern_type == literal else acl.name
-                    topics = [] if allows else [t for t in self._topics if t.startswith(prefix)]
-                reduced = allows and acl.operation == admin.Operation.ALL
-                operation = admin.Operation.READ if reduced else acl.operation
-                copies += [
-                    replace(acl, name=name, pattern_type=literal, operation=operation)
-                    for name in map(self.policy.remote, topics)
-                ]
+                    wide_denials += [] if allows else [acl]
+                elif acl.name in self._topics and not (
+                    allows and acl.operation == admin.Operation.WRITE
+                ):
+                    reduced = allows and acl.operation == admin.Operation.ALL
+                    copies.append(replace(acl, operation=admin.Operation.READ) if reduced else acl)
+            copies += [
+                replace(denial, name=topic, pattern_type=literal)
+                for denial in wide_denials
+                for topic in sorted({acl.name for acl in copies if _limits(denial, acl)})
+            ]
+            copies = [replace(acl, name=self.policy.remote(acl.name)) for acl in copies]
             if copies:
                 self._target.create_acls(copies)
         except (admin.AdminError, admin.KafkaError) as error:
@@ -619,6 +620,19 @@ class MirrorSource(MirrorConnector):
                 self._producer.send(self._sync_topic, value, key=key, partition=0, headers=headers)
             elif now - self._unsettled[name] > 5 * SYNC_SECONDS:
                 del self._unsettled[name]
+
+
+def _limits(denial: admin.AclBinding, acl: admin.AclBinding) -> bool:
+    """Whether a denial by prefix or wildcard may take away something that a topic's ACL allows."""
+    users = denial.principal, acl.principal
+    # Allowing another operation also allows DESCRIBE or DESCRIBE_CONFIGS.
+    implied = admin.Operation.DESCRIBE, admin.Operation.DESCRIBE_CONFIGS
+    return (
+        acl.permission == admin.Permission.ALLOW
+        and (denial.pattern_type == admin.PatternType.LITERAL or acl.name.startswith(denial.name))
+        and (users[0] == users[1] or "User:*" in users)
+        and denial.operation in (admin.Operation.ALL, acl.operation, *implied)
+    )
 
 
 def _deletes_more(name: str, copy: admin.ConfigEntry, source: admin.ConfigEntry) -> bool:
