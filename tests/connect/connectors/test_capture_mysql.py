@@ -169,6 +169,17 @@ def test_a_zero_date_is_a_bad_record_unless_a_setting_asks_for_null(db):
             ]
 
 
+@pytest.mark.parametrize(
+    "mask", ["column.truncate.to.4.chars", "column.mask.hash.SHA-256.with.salt.pepper"]
+)
+def test_a_zero_date_that_is_sent_as_null_is_masked_like_a_null(db, mask):
+    config = {mask: f"{db.name}.t.seen", "zero.date.handling.mode": "null"}
+    offsets = started(db, "CREATE TABLE t (id int PRIMARY KEY, seen timestamp NULL)", **config)
+    db.run("SET sql_mode = ''", "INSERT INTO t VALUES (1, 0), (2, NULL)")
+    for start in (offsets, ()):
+        assert [each.value["after"]["seen"] for each in since(db, start, **config)] == [None] * 2
+
+
 def test_a_cascade_that_is_not_logged_stops_the_task_unless_a_setting_accepts_it(db):
     if db.server.has_vectors:
         pytest.skip("this server logs cascades")

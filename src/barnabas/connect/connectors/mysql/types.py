@@ -163,17 +163,14 @@ class Types:
         if kind is not None and declared.default is not None:
             with suppress(ValueError, ArithmeticError, DataError, struct.error):
                 default = self._default(column, kind, declared.default)
-        if kind is not None and column.family in _DATES and self._config[ZERO_DATES] == "null":
-            parse, zero = kind.parse, kind.empty if default is None else default
-            zero = None if column.nullable else zero
-            kind = kind._replace(parse=lambda cell: zero if cell == ZERO_DATE else parse(cell))
         if kind is not None and declared.comment:
             kind, facts = (
                 kind._replace(schema=kind.schema.replace(doc=declared.comment)),
                 facts | {"comment": declared.comment},
             )
         width = declared.numbers[0] if column.family == "text" and declared.numbers else None
-        return SourceColumn(column.name, kind, not column.nullable, default, width, facts)
+        zero = ZERO_DATE if column.family in _DATES and self._config[ZERO_DATES] == "null" else None
+        return SourceColumn(column.name, kind, not column.nullable, default, width, facts, zero)
 
     def _default(self, column: Column, kind: Kind, text: str) -> Any:
         family = column.family
