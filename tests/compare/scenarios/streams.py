@@ -8,6 +8,7 @@ from itertools import product
 from random import Random
 from types import SimpleNamespace
 
+from barnabas.serialization import Json
 from barnabas.streams import KafkaStreams, StreamsBuilder, Suppressed, TimeWindows, log_and_continue
 from barnabas.streams.testing import TopologyTestDriver
 from barnabas.sync import Admin, Consumer, Producer
@@ -206,10 +207,22 @@ def _requests(seen, node):
             seen.count(f"{name}/{api} requests", made[f"{api} requests"], noise=noise)
 
 
+def _counted_routes():
+    builder = StreamsBuilder()
+    builder.stream("in", **SERDES).group_by(lambda _, v: v, key=Json()).count(store="routes")
+    route = {"from": {"city": "Oslo", "country": "NO"}, "to": {"country": "IT", "city": "Rome"}}
+    with TopologyTestDriver(builder.build()) as driver:
+        for _ in range(2):
+            driver.input_topic("in").pipe("k", route)
+        return [count for _, count in driver.store("routes").all()]
+
+
 def defaults(seen, chance):
     """What an application does that sets nothing."""
     with seen.attempt("window without grace"):
         seen.result("window without grace", TimeWindows(timedelta(minutes=1)).size_ms)
+    with seen.attempt("parts of a key in two orders"):
+        seen.checked("parts of a key in two orders", _counted_routes(), right=[2])
     with Node() as node:
         node.create("in", "copy", "count")
         with Producer(**node.client, transactional_id="t") as producer:

@@ -155,6 +155,17 @@ def test_dict_keys_in_two_orders_stop_the_application(restarts):
             driver.input_topic("in").pipe("k", TWO_ORDERS[1])
 
 
+@pytest.mark.parametrize(
+    "key", [dict(zip(("from", "to"), TWO_ORDERS, strict=True)), list(TWO_ORDERS)]
+)
+def test_each_part_of_a_key_may_have_an_order_of_its_own(key):
+    with counting_dicts() as driver:
+        driver.input_topic("in").pipe("k", key)
+        driver.restart()
+        driver.input_topic("in").pipe("k", key)
+        assert [count for _, count in driver.store("counts").all()] == [2]
+
+
 class Deployed:
     """A serde whose class can be replaced, as by a new version of the program."""
 

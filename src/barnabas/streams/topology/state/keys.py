@@ -21,6 +21,8 @@ from barnabas.streams.topology.state.layouts import DATA, SegmentedLayout
 from barnabas.streams.topology.state.stores import CachedStore, StateStore
 from barnabas.telemetry import get_logger
 
+type _Names = tuple[Any, ...]
+
 IS_QUERY: Final = ContextVar("is_query", default=False)
 """The key of an interactive query sets no order, so that a reader can't stop the application."""
 _MAX_ORDERS: Final = 1_000
@@ -31,14 +33,17 @@ _log = get_logger("barnabas.streams")
 
 
 def watching_field_order(keys: Codec, store: str) -> Codec:
-    """Wrap a key codec so that it raises `ProgramError` at a dict's fields in a second order."""
-    encode = keys.encode
-    known: set[tuple[Any, ...]] = set()
-    first: dict[frozenset[Any], tuple[Any, ...]] = {}
+    """Wrap a key codec so that it raises `ProgramError` at a dict's fields in a second order.
 
-    def look(value: Any) -> None:
-        if type(value) is dict and (order := tuple(value)) not in known:
-            if (other := first.get(frozenset(order), order)) != order:
+    Only dicts at the same path within their keys are compared, since others can't split a key.
+    """
+    encode = keys.encode
+    known: set[tuple[_Names, _Names]] = set()
+    first: dict[tuple[_Names, frozenset[Any]], _Names] = {}
+
+    def look(value: Any, path: _Names) -> None:
+        if type(value) is dict and (path, order := tuple(value)) not in known:
+            if (other := first.get((path, frozenset(order)), order)) != order:
                 raise ProgramError(
                     f"Keys of store {store!r} have their fields in two orders, {other!r} and "
                     f"{order!r}, so equal dicts would count as different keys. Build them in one "
@@ -46,15 +51,15 @@ def watching_field_order(keys: Codec, store: str) -> Codec:
                     "application. To go on as it is, set allow.split.keys=true."
                 )
             if len(known) < _MAX_ORDERS and not IS_QUERY.get():
-                known.add(order)
-                first[frozenset(order)] = order
-        for each in value.values() if type(value) is dict else value:
+                known.add((path, order))
+                first[path, frozenset(order)] = order
+        for name, each in value.items() if type(value) is dict else enumerate(value):
             if type(each) in (dict, list, tuple):
-                look(each)
+                look(each, (*path, name))
 
     def watched(key: Any) -> bytes:
         if type(key) in (dict, list, tuple):
-            look(key)
+            look(key, ())
         return encode(key)
 
     return replace(keys, encode=watched)
