@@ -27,7 +27,8 @@ ORDINARY = (
 ORDINARY_MS = 3_000
 BATCH_OVERHEAD = 78
 VOLUME_MIB = 8_000
-ROUND_BYTES = 3 << 30
+ROUND_BYTES = 5 << 30
+"""The room that a round may need. XFS reserves up to twice what a growing file holds."""
 SIDES = {
     "barnabas": {"Barnabas, synced (default)": SYNCED, PAGE_CACHE_SIDE: PAGE_CACHE},
     "kafka": {"Kafka": PAGE_CACHE},
