@@ -22,8 +22,8 @@ IMPOSSIBLE = {("recovery", "reordered")}
 
 def tallies(name: str, seed: int) -> Iterator[Tally]:
     """An operation on a log alone, and the one of the same name on a node."""
-    # Reordered writes are so rare in a metadata commit that a smaller share misses them.
-    share = 1 if name == "metadata commit" else SHARE
+    # Reordered writes are so rare in these operations that a smaller share misses them.
+    share = 1 if name in ("metadata commit", "record deletion") else SHARE
     if name == "metadata":
         yield metadata.crash_everywhere(metadata.FULL, seed, share)
     if name == "recovery":
