@@ -70,20 +70,27 @@ class Tally:
 def images_of(
     history: History, tally: Tally, limits: CrashLimits, seed: int, share: float
 ) -> Iterator[CrashImage]:
-    """The crash images of a run, all or a share spread evenly from a seeded start, counted."""
+    """The crash images of a run, all or a share spread evenly from a seeded start, counted.
+
+    Some runs have only one image with a reordered write, so the first such image is always taken.
+    """
     stride = round(1 / share)
     first = Random(seed).randrange(stride)
     model = history.base.copy()
     at = 0
     for number, image in enumerate(enumerate_crashes(history, limits=limits, seed=seed)):
-        if number % stride != first:
+        is_drawn = number % stride == first
+        if not is_drawn and "reordered" in tally.by_class:
             continue
         while at < image.point:
             replay(model, history.events[at])
             at += 1
+        found = classes(model, image.model)
+        if not (is_drawn or "reordered" in found):
+            continue
         tally.images += 1
         tally.points.add(image.point)
-        tally.by_class.update(classes(model, image.model))
+        tally.by_class.update(found)
         if tally.images % COLLECT_EVERY == 0:
             gc.collect()
         yield image

@@ -22,18 +22,16 @@ IMPOSSIBLE = {("recovery", "reordered")}
 
 def tallies(name: str, seed: int) -> Iterator[Tally]:
     """An operation on a log alone, and the one of the same name on a node."""
-    # Reordered writes are so rare in these operations that a smaller share misses them.
-    share = 1 if name in ("metadata commit", "record deletion") else SHARE
     if name == "metadata":
-        yield metadata.crash_everywhere(metadata.FULL, seed, share)
+        yield metadata.crash_everywhere(metadata.FULL, seed, SHARE)
     if name == "recovery":
         yield node.crash_recovery(node.QUICK, seed, 0.1, 1)
         yield log.crash_recovery(log.QUICK, seed, 0.1)
     for images in (log, node, groups):
         if name in images.OPERATIONS:
-            yield images.crash_everywhere(name, images.FULL, seed, share)
+            yield images.crash_everywhere(name, images.FULL, seed, SHARE)
     if name in log.OPERATIONS and name != "compaction":
-        yield log.crash_everywhere(name, log.FULL, seed, share, second_log=True)
+        yield log.crash_everywhere(name, log.FULL, seed, SHARE, second_log=True)
 
 
 @pytest.mark.release
