@@ -23,7 +23,7 @@ from tests.connect.workers import distributed
 from tests.interop.kafka import CLUSTER_ID, run
 from tests.interop.security.secured import PASSWORD
 from tests.operations.apply.deployed import SECURED, UNCHANGED
-from tests.support.clusters import Member
+from tests.support.clusters import Upgradable
 from tests.support.paths import REPOSITORY
 from tests.support.ports import free_port
 from tests.support.releases import LAST_RELEASE, source_of
@@ -31,20 +31,13 @@ from tests.support.waiting import PATIENCE_S, eventually
 
 pytestmark = [pytest.mark.release, pytest.mark.processes, pytest.mark.timeout(1800)]
 
-TREE = REPOSITORY / "src"
+TREE = Upgradable.sources
 COMMANDS = {
     "api": "-m uvicorn api:app --port {api}",
     "revenue": "-m barnabas streams run revenue.py --application-id revenue --state-dir state",
     "invoices": "-u invoices.py",
     "worker": "-m barnabas connect start --config worker.properties",
 }
-
-
-class Upgradable(Member):
-    sources = TREE
-
-    def command(self):
-        return ["env", f"PYTHONPATH={self.sources}", *super().command()]
 
 
 def write_properties(path, settings):

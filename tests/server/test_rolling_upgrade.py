@@ -9,21 +9,11 @@ from barnabas.server.metadata.releases import levels_at, release_name
 from barnabas.sync import Admin
 from tests.backup.support import config
 from tests.interop.kafka import CLUSTER_ID, run
-from tests.support.clusters import Load, Member, barnabas, partitions_of
+from tests.support.clusters import Load, Member, Upgradable, barnabas, partitions_of
 from tests.support.releases import LAST_RELEASE, source_of
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.interop
-
-
-class Upgradable(Member):
-    """A node that runs the sources in `sources`, or this checkout's if that is None."""
-
-    sources: Path | None = None
-
-    def command(self) -> list[str]:
-        prefix = [] if self.sources is None else ["env", f"PYTHONPATH={self.sources}"]
-        return [*prefix, *super().command()]
 
 
 def levels_of(member: Member) -> dict[str, int]:
@@ -66,7 +56,7 @@ def test_no_record_is_lost_and_levels_stay_until_they_are_raised(tmp_path: Path)
                 if formatted["metadata.version"] < MV_LATEST:
                     barnabas(*upgrade, "-b", servers, ok=False)
                 assert member.stop() == 0
-                member.sources = None
+                member.sources = Upgradable.sources
                 member.launch()
                 member.wait_until_serving()
                 eventually(in_sync)

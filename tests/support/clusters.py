@@ -17,6 +17,7 @@ from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from barnabas.cli.main import run as run_cli
 from barnabas.sync import Admin
 from tests.interop.kafka import CLUSTER_ID, HOST, Node, ToolError, free_port, run
+from tests.support.paths import REPOSITORY
 from tests.support.waiting import PATIENCE_S, eventually
 
 
@@ -116,6 +117,16 @@ class Member(Node):
         assert done.returncode != 0
         assert "Traceback" not in done.stderr, done.stderr
         return done.stderr
+
+
+class Upgradable(Member):
+    """A node that runs the package in `sources`, which a test may point at a release."""
+
+    sources = REPOSITORY / "src"
+
+    def command(self) -> list[str]:
+        """`barnabas start`, with those sources."""
+        return ["env", f"PYTHONPATH={self.sources}", *super().command()]
 
 
 class Load:
