@@ -16,16 +16,18 @@ _LIVE = "*Backlog* and *paced* are [live traffic](README.md#live-traffic)."
 _STREAMS = (
     "Each job is one process that reads 150-byte JSON records with 10,000 keys from 4 partitions of "
     "a Barnabas node, unless a row says 48, and commits every second. Only the job's CPU time counts. Each side keeps "
-    f"state in its default store. {_LIVE} The p99 ends at a reader of the output, and includes each "
-    "side's default `linger.ms`: 10 for Barnabas, and 100 for Kafka Streams."
+    f"state in its default store. {_LIVE} A delay ends at a reader of the output, and includes each "
+    "side's defaults: `gather.ms=60` and `linger.ms=10` for Barnabas, and `linger.ms=100` for Kafka Streams. "
+    "Windows' results wait for the commit on both sides. Exactly once, both commit every 100 ms, their default."
 )
 _SQL = (
     "A sum by country over keyed JSON orders of seven fields, which confluent-kafka wrote in batches "
-    "of 100. The time is that of the whole command, from its start to its end. The work differs: "
-    "`barnabas sql` fetches the records from 4 partitions of a node on the same cores, and DuckDB "
-    "reads a local file of the same JSON. Both answers are checked. The rows of processor time "
-    "count the reader alone, without its start, on 400,000 records, or a third of them in batches of "
-    "3 with lz4. DuckDB runs the same sum over all 400,000 in each of those rows."
+    "of 100. The time is that of the whole command. All answers are checked. The rows of processor "
+    "time count the reader alone, without its start, on 400,000 records, or a third of them in "
+    "batches of 3 with lz4. In the rows of *equal work*, confluent-kafka fetches the same 4 partitions "
+    "for DuckDB, through a file for JSON, and through fastavro or Protobuf's library and pyarrow. That "
+    "program knows the schema, and checks no types. The other rows show the limit: DuckDB reads a "
+    "local file of the same JSON, and always runs the same sum over all records."
 )
 
 PARTS = (
@@ -110,7 +112,8 @@ PARTS = (
         "that the peers are idempotent and linger for 5 ms, as Barnabas does, and confluent-kafka's "
         "consumer does not pause for a second when its queue is full. confluent-kafka has no call "
         "for many records, so `produce` is the peer of all three ways to send. It reads with "
-        "`consume(1000)`, and with `poll` when it has caught up.",
+        "`consume(1000)`, and with `poll` when it has caught up. A *gathering* consumer has `gather.ms=24`, "
+        "and 12 partitions.",
         product=Product.CLIENT,
     ),
     Part(
@@ -259,7 +262,7 @@ PARTS = (
         "Kafka Connect runs Debezium's source and JDBC sink. Neither includes an Avro converter, so "
         "they use JSON with schemas, and *Barnabas, JSON* is the equal work. The delay runs from a "
         "transaction's start until its history row is inserted into the copy. It includes Debezium's "
-        "default `poll.interval.ms` of 500. The last rows compare Barnabas with itself, and their JSON "
+        "default `poll.interval.ms` of 500, or 50 *at equal delay*. The last rows compare Barnabas with itself, and their JSON "
         "has no schemas. Their sink reads a backlog from 12 partitions.",
         "Debezium",
         product=Product.CONNECT,
