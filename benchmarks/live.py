@@ -138,7 +138,9 @@ class Feeder:
 
     def __init__(self, address: str, topic: str) -> None:
         self._topic = topic
-        self._producer = confluent_kafka.Producer({"bootstrap.servers": address})
+        # A job with state stops if a key comes in another partition than our producer chose for it.
+        settings = {"bootstrap.servers": address, "partitioner": "murmur2_random"}
+        self._producer = confluent_kafka.Producer(settings)
         self._producer.list_topics(topic, WAIT_SECONDS)
 
     def send(self, count: int) -> None:
