@@ -262,7 +262,7 @@ PARTS = (
         "Kafka Connect runs Debezium's source and JDBC sink. Neither includes an Avro converter, so "
         "they use JSON with schemas, and *Barnabas, JSON* is the equal work. The delay runs from a "
         "transaction's start until its history row is inserted into the copy. It includes Debezium's "
-        "default `poll.interval.ms` of 500, or 50 *at equal delay*. The last rows compare Barnabas with itself, and their JSON "
+        "default `poll.interval.ms` of 500, or 100 *at equal delay*. The last rows compare Barnabas with itself, and their JSON "
         "has no schemas. Their sink reads a backlog from 12 partitions.",
         "Debezium",
         product=Product.CONNECT,

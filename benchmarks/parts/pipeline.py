@@ -34,7 +34,7 @@ from tests.interop.kafka import HOST
 JARS = {"postgres": outside.JAVA_CONNECTORS, "jdbc": outside.JAVA_SINKS}
 TRANSACTIONS = 1500
 PACED_PER_SECOND = 100
-EQUAL_POLL_MS = 50
+EQUAL_POLL_MS = 100
 """Debezium waits for its `poll.interval.ms` in two places, so this is half of capture's `gather.ms`."""
 ROWS = 20_000
 UNIT = "rows per CPU-second"

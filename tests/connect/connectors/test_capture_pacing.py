@@ -48,7 +48,7 @@ def test_a_longer_pause_than_a_second_is_refused():
     [
         ({"gather_ms": "9"}, 0.009),
         ({"poll_pause_max_ms": "7"}, 0.007),
-        ({"poll_interval_ms": "1000"}, 0.1),
+        ({"poll_interval_ms": "1000"}, 0.2),
     ],
 )
 def test_both_sources_follow_only_their_own_setting(monkeypatch, server, config, longest):

@@ -232,7 +232,7 @@ SHARED: Final = (
     Setting(
         "gather.ms",
         "long",
-        100,
+        200,
         "The time between polls under steady traffic, up to 1000. It saves processor time.",
         minimum=0,
         maximum=1000,
