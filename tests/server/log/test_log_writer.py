@@ -59,6 +59,24 @@ def test_large_round_goes_to_the_executor() -> None:
     assert len(read_all(log)) > INLINE_BYTES
 
 
+@pytest.mark.parametrize(("mode", "expected"), [("page-cache", 1), ("synced", 3)])
+def test_in_page_cache_mode_batches_gather_while_other_logs_are_written(mode, expected) -> None:
+    w, first, disk = world(ack_mode=mode)
+    second, third, fourth, little = logs = [w.open(name) for name in "uvwx"]
+    for log in (first, *logs):
+        append(log, [b"x"])
+    w.settle()
+    writes = count(disk, "write", f"{third.path}/{0:020}.log")
+    for busy in ([first, second], [third, fourth], [third, fourth, little], [third, fourth]):
+        for log in busy:
+            append(log, [b"x" * (1 if log is little else 15_000)])
+        w.step()
+    assert little.written_offset == 2
+    w.settle()
+    assert third.written_offset == fourth.written_offset == 4
+    assert len(writes) == expected
+
+
 def test_slow_device_moves_writes_off_the_loop_for_a_while() -> None:
     w, log, disk = world()
 

@@ -42,6 +42,7 @@ class Route:
         "_syncs",
         "cold",
         "files",
+        "gathering",
         "journal",
         "light_bytes",
         "period",
@@ -57,6 +58,8 @@ class Route:
         self.storing = False
         #: Whether the last such job was so slow that it must have read the ends of its files.
         self.cold = False
+        #: The jobs that write to several logs in page-cache mode. Further batches gather meanwhile.
+        self.gathering = 0
         #: `LIGHT_BYTES`, unless a test has changed it.
         self.light_bytes = LIGHT_BYTES
         #: The logs that have been written in this period.

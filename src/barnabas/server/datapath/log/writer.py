@@ -14,6 +14,7 @@ A round writes each log in one of three ways:
 The journal (`journaling.py`) takes the batches of all logs in a directory in one write and one
 sync. Rolls and abort markers bypass it, as do topics with `flush.*` configs in page-cache mode.
 Small writes are made on the event loop, because that costs less than the switch to another thread.
+In page-cache mode, larger writes to several logs take turns: while one job runs, the next gathers.
 
 Journaled batches stay in memory, in their log's tail (`tail.py`). The log becomes due (`_due`) for
 a write to its segment when enough bytes have accumulated, when its tail is to be evicted, when a
@@ -391,7 +392,7 @@ class LogWriter:
         if logs and journal and room:
             logs = self._write_to_journal(logs)
         if logs:
-            self._write_to_segments(logs, inline=inline)
+            self._write_to_segments(logs, route, inline=inline)
 
     def _write_to_journal(self, logs: list[Log]) -> list[Log]:
         """Write one frame for logs of one directory. Returns those that could not be journaled."""
@@ -520,7 +521,7 @@ class LogWriter:
             del self._due[log]
         return work
 
-    def _write_to_segments(self, logs: list[Log], *, inline: bool) -> None:
+    def _write_to_segments(self, logs: list[Log], route: Route, *, inline: bool) -> None:
         small: list[Log] = []
         heavy: list[Log] = []
         total = 0
@@ -533,16 +534,24 @@ class LogWriter:
                 small.append(log)
             else:
                 heavy.append(log)
-        if total > INLINE_BYTES or len(small) > INLINE_LOGS:
-            heavy += [log for log in small if log.appender.pending_bytes > LITTLE_BYTES]
+        # Without syncs, nothing else lets a log's batches add up to a larger write.
+        gathers = len(small) > 1 and not any(log.syncs for log in logs)
+        if gathers or total > INLINE_BYTES or len(small) > INLINE_LOGS:
+            for log in [log for log in small if log.appender.pending_bytes > LITTLE_BYTES]:
+                log.sync.waits = gathers and route.gathering > 0 and _may_gather(log)
+                (self._dirty if log.sync.waits else heavy).append(log)
             small = [log for log in small if log.appender.pending_bytes <= LITTLE_BYTES]
             if len(small) > INLINE_LOGS:
                 heavy += small
                 small = []
         if small:
             self._write_inline(small)
-        if heavy:
-            self._write_on_executor(heavy)
+        if work := [
+            (log, log.appender.take(log.end_offset), _in_order(log))
+            for log in heavy
+            if log.offline is None
+        ]:
+            self._submit(work, gathering=route if gathers else None)
 
     def _write_inline(self, logs: list[Log]) -> None:
         self.inline_rounds += 1
@@ -579,13 +588,16 @@ class LogWriter:
             self._not_inline_before = self._now_ns() // _MS + COOL_DOWN_MS
         self._was_slow = slow and not self._was_slow
 
-    def _write_on_executor(self, logs: list[Log]) -> None:
-        online = [log for log in logs if log.offline is None]
-        self._submit([(log, log.appender.take(log.end_offset), _in_order(log)) for log in online])
+    def _submit(
+        self, work: Writes, due: Route | None = None, gathering: Route | None = None
+    ) -> None:
+        """Write pieces on the executor.
 
-    def _submit(self, work: Writes, due: Route | None = None) -> None:
-        """Write pieces on the executor. If their logs were due, `due` is their directory's route."""
+        Their directory's route is `due` if the logs were due, or `gathering` if others may wait.
+        """
         self.executor_rounds += 1
+        if gathering is not None:
+            gathering.gathering += 1
         files: dict[str, File] = {}
         count = object()
         total = 0
@@ -606,6 +618,8 @@ class LogWriter:
         def wrote(failed: dict[Log, OSError] | None, error: BaseException | None) -> None:
             del self.syncer.jobs[job]
             self._pool.unpin(files)
+            if gathering is not None:
+                gathering.gathering -= 1
             if due is not None:
                 nbytes = sum(pieces[-1].end_position - pieces[0].position for _, pieces, _ in work)
                 late_ms = self._now_ns() // _MS - began_ms - nbytes // SLOW_BYTES_PER_MS
@@ -672,6 +686,10 @@ def _entry_bytes(logs: list[Log]) -> int:
     for log in logs:
         nbytes += log.entry_bytes
     return nbytes
+
+
+def _may_gather(log: Log) -> bool:
+    return log.appender.pending_bytes < log.appender.bulk_bytes and not log.sync.flushes
 
 
 def _is_prompt(log: Log) -> bool:
