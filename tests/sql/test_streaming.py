@@ -186,10 +186,12 @@ def test_a_peek_returns_only_rows_that_the_full_query_has(broker, session, unrea
     values = [{"n": n, "code": code, "o": {"code": code}} for n, code in enumerate(codes)]
     with Producer(bootstrap_servers=broker.bootstrap_servers, batch_size=500) as producer:
         producer.send_many(topic, [json.dumps(each).encode() for each in values], partition=0)
+    # A quoted bound is refused where all texts are numbers, and the two orders differ.
+    cast = "::text" if unread == 2**70 else ""
     for condition in (
         "code = '007'",
-        "code > '9' and n > 5",
-        "o.code between '2' and '10'",
+        f"code{cast} > '9' and n > 5",
+        f"o.code{cast} between '2' and '10'",
         "code // 2 = 1 and n & 1 = 1" if unread == 0.5 else "code in ('01', '02')",
     ):
         forget(session)
