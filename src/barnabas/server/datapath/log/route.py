@@ -78,6 +78,10 @@ class Route:
             self.period += 1
             self.files, self._syncs = 0, syncs
 
+    def end_gathering(self) -> None:
+        """Note the end of a job that `gathering` counts."""
+        self.gathering -= 1
+
     def take(self, journal: bool) -> None:
         """Take a route whatever the rule says, for a trial or because a config has pinned it."""
         self.journal, self._lead = journal, SWITCH_BYTES

@@ -14,7 +14,8 @@ A round writes each log in one of three ways:
 The journal (`journaling.py`) takes the batches of all logs in a directory in one write and one
 sync. Rolls and abort markers bypass it, as do topics with `flush.*` configs in page-cache mode.
 Small writes are made on the event loop, because that costs less than the switch to another thread.
-In page-cache mode, larger writes to several logs take turns: while one job runs, the next gathers.
+Batches for many logs gather behind the job that is running. For synced logs that job is a sync
+(`sync.defers`), and in page-cache mode it is a write (`Route.gathering`).
 
 Journaled batches stay in memory, in their log's tail (`tail.py`). The log becomes due (`_due`) for
 a write to its segment when enough bytes have accumulated, when its tail is to be evicted, when a
@@ -491,7 +492,13 @@ class LogWriter:
         for directory, route in list(self.routes.items()):
             if not route.storing and (work := self._take_due(directory)):
                 route.storing = True
-                self._submit(work, route)
+                ended = partial(self._due_written, route, work, self._now_ns() // _MS)
+                self._submit(work, ended, cold=route.cold)
+
+    def _due_written(self, route: Route, work: Writes, began_ms: int) -> None:
+        nbytes = sum(pieces[-1].end_position - pieces[0].position for _, pieces, _ in work)
+        late_ms = self._now_ns() // _MS - began_ms - nbytes // SLOW_BYTES_PER_MS
+        route.storing, route.cold = False, late_ms > COLD_MS * max(len(work), FEW_DUE_LOGS)
 
     def _take_due(self, directory: str) -> Writes:
         """Take the journaled batches of a directory's next few due logs."""
@@ -551,7 +558,8 @@ class LogWriter:
             for log in heavy
             if log.offline is None
         ]:
-            self._submit(work, gathering=route if gathers else None)
+            route.gathering += gathers
+            self._submit(work, route.end_gathering if gathers else None)
 
     def _write_inline(self, logs: list[Log]) -> None:
         self.inline_rounds += 1
@@ -589,15 +597,10 @@ class LogWriter:
         self._was_slow = slow and not self._was_slow
 
     def _submit(
-        self, work: Writes, due: Route | None = None, gathering: Route | None = None
+        self, work: Writes, ended: Callable[[], None] | None = None, *, cold: bool = False
     ) -> None:
-        """Write pieces on the executor.
-
-        Their directory's route is `due` if the logs were due, or `gathering` if others may wait.
-        """
+        """Write pieces on the executor. `ended` is called before the result is applied."""
         self.executor_rounds += 1
-        if gathering is not None:
-            gathering.gathering += 1
         files: dict[str, File] = {}
         count = object()
         total = 0
@@ -613,17 +616,12 @@ class LogWriter:
         self._writing_bytes += total
         job = object()
         self.syncer.jobs[job] = None
-        began_ms, cold = self._now_ns() // _MS, due is not None and due.cold
 
         def wrote(failed: dict[Log, OSError] | None, error: BaseException | None) -> None:
             del self.syncer.jobs[job]
             self._pool.unpin(files)
-            if gathering is not None:
-                gathering.gathering -= 1
-            if due is not None:
-                nbytes = sum(pieces[-1].end_position - pieces[0].position for _, pieces, _ in work)
-                late_ms = self._now_ns() // _MS - began_ms - nbytes // SLOW_BYTES_PER_MS
-                due.storing, due.cold = False, late_ms > COLD_MS * max(len(work), FEW_DUE_LOGS)
+            if ended is not None:
+                ended()
             self._wrote(work, total, failed, error)
 
         self._executor.submit(lambda: write_round(self._disk, work, files, cold=cold), wrote)
