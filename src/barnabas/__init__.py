@@ -6,7 +6,7 @@ barnabas` fast.
 
 from importlib import import_module
 
-__version__ = "0.8.0.dev0"
+__version__ = "0.8.0"
 
 _PLACES = {
     "AcknowledgementFailed": "barnabas.client.share.records",
