@@ -194,6 +194,28 @@ def test_a_copy_keeps_records_for_as_long_as_its_source(clusters, caplog, topic,
     assert "which is not set on the source" not in caplog.text
 
 
+def test_a_copy_follows_a_longer_default_of_its_source_unless_it_has_its_own(clusters):
+    def set_config(cluster, kind, name, key, days):
+        change = admin.ConfigChange(key, admin.AlterOp.SET, str(days * 86_400_000))
+        cluster.incremental_alter_configs({admin.ConfigResource(kind, name): [change]})
+
+    def days(topic):
+        return int(own_configs(target, f"source.{topic}")["retention.ms"]) // 86_400_000
+
+    with (
+        Broker({"log.retention.ms": 30 * 86_400_000}) as keeping,
+        Admin(bootstrap_servers=keeping.bootstrap_servers) as origin,
+        Admin(bootstrap_servers=clusters[1].bootstrap_servers) as target,
+    ):
+        keeping.create_topic("rises-both")
+        keeping.create_topic("rises-alone")
+        with mirror((keeping, clusters[1]), "rises-.*") as source:
+            set_config(target, admin.ResourceType.TOPIC, "source.rises-alone", "retention.ms", 2)
+            set_config(origin, admin.ResourceType.BROKER, "", "log.retention.ms", 90)
+            eventually(lambda: source.task._sync_configs() or days("rises-both") == 90)
+            assert days("rises-alone") == 2
+
+
 def test_a_denial_by_prefix_or_wildcard_follows_the_acl_that_it_limits(clusters, monkeypatch):
     def acl(name, user, permission, pattern=admin.PatternType.LITERAL):
         return admin.AclBinding(

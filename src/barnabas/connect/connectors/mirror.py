@@ -171,6 +171,8 @@ class MirrorSource(MirrorConnector):
         self._copy_ids: dict[str, str] = {}
         """The ids of the copies, by the name of the source's topic."""
         self._leftovers: set[tuple[str, str]] = set()
+        self._kept: dict[tuple[str, str], str | None] = {}
+        """The values of `_KEEPING` that the source's topics had at the last check."""
         self._withheld: set[str] = set()
         """The topics that are left out because they have secrets."""
         self._last_read: dict[TopicPartition, int] = {}
@@ -533,7 +535,8 @@ class MirrorSource(MirrorConnector):
     def _keep_records(self, topics: Sequence[str]) -> None:
         """Set the source's value where a copy's default would delete records that the source keeps.
 
-        A value that is set on the copy stays. Raises `ConnectError` if the target refuses.
+        A value that is set on the copy stays, unless it is the one that the source has just left.
+        Raises `ConnectError` if the target refuses.
         """
         if self.config["use.defaults.from"] or not topics:
             return
@@ -545,9 +548,15 @@ class MirrorSource(MirrorConnector):
             self.context.log.warning("the copies' retention was not checked: %s", error)
             return
         changes: dict[admin.ConfigResource, list[admin.ConfigChange]] = {}
+        kept: dict[tuple[str, str], str | None] = {}
         for (topic, copy), name in product(zip(topics, names, strict=True), _KEEPING):
             ours, theirs = copies[copy].get(name), originals[_resource(topic)].get(name)
-            if self._copied_config(name) and ours and theirs and _deletes_more(name, ours, theirs):
+            if not (self._copied_config(name) and ours and theirs):
+                continue
+            kept[topic, name] = theirs.value
+            inherits = ours.source != admin.ConfigSource.DYNAMIC_TOPIC_CONFIG
+            follows = inherits or ours.value == self._kept.get((topic, name))
+            if follows and _deletes_more(name, ours.value, theirs.value):
                 change = admin.ConfigChange(name, admin.AlterOp.SET, theirs.value)
                 changes.setdefault(copy, []).append(change)
         try:
@@ -560,6 +569,7 @@ class MirrorSource(MirrorConnector):
                 f"the target's defaults would delete records that the source keeps: {error}. Allow "
                 "AlterConfigs on the copies, or accept that with use.defaults.from=target"
             ) from None
+        self._kept |= kept
 
     def _sync_acls(self) -> None:
         """Copy the topics' ACLs without write permission, because only the mirror may write a copy.
@@ -635,13 +645,13 @@ def _limits(denial: admin.AclBinding, acl: admin.AclBinding) -> bool:
     )
 
 
-def _deletes_more(name: str, copy: admin.ConfigEntry, source: admin.ConfigEntry) -> bool:
-    """Whether a copy inherits a value of one of `_KEEPING` that keeps less than the source's."""
-    if copy.source == admin.ConfigSource.DYNAMIC_TOPIC_CONFIG or not (copy.value and source.value):
+def _deletes_more(name: str, copy: str | None, source: str | None) -> bool:
+    """Whether a copy's value of one of `_KEEPING` keeps less than the source's."""
+    if not (copy and source):
         return False
     if name == "cleanup.policy":
-        return any(each.strip() not in source.value for each in copy.value.split(","))
-    ours, theirs = int(copy.value), int(source.value)
+        return any(each.strip() not in source for each in copy.split(","))
+    ours, theirs = int(copy), int(source)
     return ours >= 0 and not 0 <= theirs <= ours
 
 
