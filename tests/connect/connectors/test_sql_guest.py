@@ -105,6 +105,20 @@ def test_an_application_that_already_waits_for_the_sink_is_not_aborted(url, few_
     assert sql(url, "SELECT count(*), max(u.n) FROM t, u") == [(30, 1)]
 
 
+@on("mariadb")
+def test_a_write_that_waits_for_a_gap_holds_no_row(url):
+    """MySQL can't do that, because an INSERT there waits for at least a second."""
+    sql(url, TABLE, "INSERT INTO t VALUES (0, 0), (30, 0)")
+    with sink_of(url, UPSERT) as sink, ThreadPoolExecutor() as pool:
+        with connected(url) as application:
+            application.exec_driver_sql("SELECT n FROM t WHERE id = 41 FOR UPDATE")
+            write = pool.submit(put_all, sink, rows(30))
+            eventually(lambda: sql(url, "SELECT 1 FROM t WHERE id = 28") and is_waiting(url))
+            application.exec_driver_sql("UPDATE t SET n = 5 WHERE id = 0")
+        write.result()
+    assert sql(url, "SELECT n, count(*) FROM t GROUP BY n ORDER BY n") == [(1, 29), (5, 1)]
+
+
 @on(*SERVERS)
 def test_a_trigger_has_the_settings_of_other_sessions(url):
     if kind_of(url) == "postgres":

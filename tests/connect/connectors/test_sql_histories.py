@@ -294,6 +294,10 @@ def an_application(url, tables, chance):
 
     def run():
         with connected(url) as connection:
+            if kind_of(url) == "mysql" and "MariaDB" not in sql(url, "SELECT version()")[0][0]:
+                # The lock on a row that has just been deleted would be one on its gap. The manual
+                # says that this can deadlock on MySQL.
+                connection.exec_driver_sql("SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED")
             while not is_over.wait(0.01):
                 name = chance.choice(tables).name
                 keys = connection.exec_driver_sql(f"SELECT id FROM {name}").all()
