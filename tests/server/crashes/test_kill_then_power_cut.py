@@ -147,7 +147,7 @@ def test_a_new_log_directory_lasts_although_its_first_start_could_not_sync_it():
 def test_a_compacted_segment_whose_new_names_were_not_synced_is_not_lost():
     """The start deletes the segment that a `.swap` replaces, so the swap's own name must last."""
     disk = SimDisk()
-    world = World(disk, log_images.SMALL)
+    world = World(disk, log_images.SMALL, journal=False)  # To restore one would sync the names.
     log = world.open()
     for _ in range(4):
         append(log, [b"v" * 160])
