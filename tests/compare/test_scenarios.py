@@ -41,6 +41,8 @@ SCENARIOS = [
     Scenario("streams.defaults"),
     Scenario("steady.join_across_nodes"),
     Scenario("steady.requests_and_replies"),
+    Scenario("unsynced.beside_a_synced_topic"),
+    Scenario("unsynced.beside_slow_syncs"),
     Scenario("starting.readers"),
     Scenario("keeping.over_days"),
     Scenario("programs.endings"),

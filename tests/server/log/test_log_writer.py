@@ -12,7 +12,7 @@ from barnabas.server.log.errors import StorageError
 from barnabas.testing.sim import DiskFault, SimDisk
 from barnabas.testing.sim.file import SimFile
 from tests.server.log.rebuild_oracle import read_bytes
-from tests.server.log.world import World, append, fetch, read_all
+from tests.server.log.world import FakeExecutor, World, append, fetch, read_all
 
 MAX = 2**63 - 1
 
@@ -67,14 +67,30 @@ def test_in_page_cache_mode_batches_gather_while_other_logs_are_written(mode, ex
         append(log, [b"x"])
     w.settle()
     writes = count(disk, "write", f"{third.path}/{0:020}.log")
+    sizes = {first: 150_000, second: 150_000, little: 1}
     for busy in ([first, second], [third, fourth], [third, fourth, little], [third, fourth]):
         for log in busy:
-            append(log, [b"x" * (1 if log is little else 15_000)])
+            append(log, [b"x" * sizes.get(log, 15_000)])
         w.step()
     assert little.written_offset == 2
     w.settle()
     assert third.written_offset == fourth.written_offset == 4
     assert len(writes) == expected
+
+
+@pytest.mark.parametrize("size", [20_000, 150_000])
+def test_in_page_cache_mode_a_write_does_not_queue_behind_other_jobs(size) -> None:
+    w, first, _ = world(ack_mode="page-cache")
+    logs = first, w.open("u")
+    for log in logs:
+        append(log, [b"x"])
+    w.settle()
+    stuck, w.executor = w.executor, FakeExecutor()
+    stuck.dedicated = lambda: w.executor
+    for log in logs:
+        append(log, [b"x" * size])
+    w.settle()
+    assert [log.written_offset for log in logs] == [2, 2]
 
 
 def test_slow_device_moves_writes_off_the_loop_for_a_while() -> None:

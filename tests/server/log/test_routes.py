@@ -27,7 +27,7 @@ from tests.server.log.world import DIRECTORY, World, append, batch, read_all
 
 @pytest.mark.seeds
 def test_each_phase_costs_little_more_than_its_better_route_in_hindsight(seed):
-    draw, route, syncs = Random(seed), Route(), 0
+    draw, route, syncs = Random(seed), Route(synced=True), 0
     for _ in range(60):
         logs, size = draw.choice([1, 2, 12, 100, 1000]), draw.choice([100, 15_000, 900_000])
         paid, totals, routes = 0, Counter(), [route.journal]
@@ -39,7 +39,7 @@ def test_each_phase_costs_little_more_than_its_better_route_in_hindsight(seed):
                 True: files * draw.randint(size // 2, size),
                 False: (files - 1) * LIGHT_BYTES or LONE_BYTES,
             }
-            route.weigh(costs[True], files, LIGHT_BYTES, True)
+            route.weigh(costs[True], files, LIGHT_BYTES)
             paid += costs[route.journal]
             totals.update(costs)
             routes.append(route.journal)
@@ -51,7 +51,12 @@ class Volume:
     """Producers flat out on a volume with two limits and a delay."""
 
     def __init__(self, seed):
-        self.draw, self.route, self.trials, self.now_s = Random(seed), Route(), RouteTrials(), 0.0
+        self.draw, self.route, self.trials, self.now_s = (
+            Random(seed),
+            Route(synced=True),
+            RouteTrials(),
+            0.0,
+        )
 
     def flood(self, seconds, files_per_s, bytes_per_s, logs, nbytes):
         """The share that it carries of what the better route would."""
@@ -62,7 +67,7 @@ class Volume:
         }
         while self.now_s < began_s + seconds:
             route.note_syncs(route.period + 1)
-            route.weigh(nbytes, logs, trials.file_bytes, True)
+            route.weigh(nbytes, logs, trials.file_bytes)
             if trials.wanted is not None:
                 route.take(trials.wanted)
             self.now_s += (took_s := cost_s[route.journal] * self.draw.uniform(0.8, 1.2))
@@ -160,13 +165,13 @@ def test_a_journaled_load_waits_for_room_and_never_writes_segments_on_the_loop(l
 def test_producers_wait_later_while_the_segments_pages_have_to_be_read(job_ms, limits):
     world, logs, _ = loaded(100, 1, 100, tails=1 << 20, pinned=True)
     writer, jobs = world.manager.writer, world.executor.jobs
-    route = writer.routes[DIRECTORY]
+    routes = writer.routes[DIRECTORY]
 
     def is_acknowledged():
         """Append to all logs, and run everything but the job that copies to the segments."""
         for log in logs:
             append(log, [bytes(500)])
-        while world.soon or len(jobs) > route.storing:
+        while world.soon or len(jobs) > routes.storing:
             if not world.soon:
                 jobs.rotate(-next(at for at, each in enumerate(jobs) if is_sync(each)))
             world.step()
@@ -175,7 +180,7 @@ def test_producers_wait_later_while_the_segments_pages_have_to_be_read(job_ms, l
     def is_sync(job):
         return job[0] in writer.syncer.jobs
 
-    while not route.storing:
+    while not routes.storing:
         assert is_acknowledged()
     world.clock.now += job_ms
     world.step()
@@ -198,10 +203,10 @@ def test_a_lone_log_syncs_the_journal_for_small_writes_and_its_segment_for_bulk(
 
 
 def test_small_writes_soon_return_to_the_journal_after_bulk():
-    route = Route()
+    route = Route(synced=True)
     for syncs in range(1, 141):
         route.note_syncs(syncs)
-        route.weigh(*((100 << 20, 100) if syncs <= 100 else (100, 1)), LIGHT_BYTES, True)
+        route.weigh(*((100 << 20, 100) if syncs <= 100 else (100, 1)), LIGHT_BYTES)
     assert route.journal
 
 
@@ -209,6 +214,20 @@ def test_small_writes_soon_return_to_the_journal_after_bulk():
 def test_page_cache_mode_writes_each_byte_once(partitions, size):
     _, _, calls = loaded(partitions, 3, size, mode="page-cache")
     assert (calls["write", "journal"], calls["write", "log"]) == (0, 3 * partitions)
+
+
+def test_a_synced_log_keeps_the_journal_to_itself_beside_bulk_in_page_cache_mode():
+    world, (bulk, synced), calls = loaded(2, 1, 100)
+    bulk.update_config(LogConfig(ack_mode="page-cache"))
+    world.settle()
+    calls.clear()
+    for _ in range(100):
+        append(bulk, [bytes(20_000)])
+        append(synced, [bytes(200)])
+        world.settle()
+    assert (bulk.stored_offset, synced.durable_offset) == (101, 101)
+    assert not calls["sync", "log"]
+    assert max(journal_sizes(world)) < 2 * GROWTH
 
 
 def test_page_cache_mode_keeps_small_writes_of_many_logs_in_two_seconds_of_journal():

@@ -8,7 +8,7 @@ import pytest
 from barnabas.records.batch import read_header
 from barnabas.server.config.log_config import LogConfig
 from barnabas.server.datapath.log import syncer
-from barnabas.server.datapath.log.route import Route
+from barnabas.server.datapath.log.route import LIGHT_BYTES, Routes
 from barnabas.server.datapath.log.tail import AGE_MS
 from barnabas.server.log import names
 from barnabas.server.log.directory import BadDirectory, LogDirectory
@@ -40,9 +40,10 @@ class Run:
         self.writer = self.world.manager.writer
         self.writer.journal_capacity = self.draw.choice([1500, 4000, 50_000])
         self.writer.cache.limit = self.draw.choice([3000, 12_000, 1 << 20])
-        route = self.writer.routes["/logs"] = Route()
+        routes = self.writer.routes["/logs"] = Routes()
         trials = self.writer.syncer.disks["/logs"].trials
-        route.light_bytes = trials.file_bytes = self.draw.choice([400, route.light_bytes])
+        trials.file_bytes = self.draw.choice([400, LIGHT_BYTES])
+        routes.synced.light_bytes = routes.cached.light_bytes = trials.file_bytes
         self.logs = [self.open(at) for at in range(LOGS)]
         for log in self.logs:
             log.update_config(self.config())

@@ -16,12 +16,15 @@ A sync covers whatever arrived during the one before. So the rule follows the ra
 active logs and the speed of the disk, and not the size of the batches. If the journal can't keep up,
 its syncs grow until the segments are cheaper.
 
-The route is chosen for all logs of a directory, because a mixture would pay for both. Some writes
-bypass the journal even so (`writer.py`). A change of route costs one sync of every log. So a route
-keeps what it has saved as a *lead*, and is left only when that is used up.
+The synced logs of a directory share one route, because a mixture would pay for both kinds of sync.
+Those in page-cache mode share another, so that they don't write twice for the sake of a sync. Some
+writes bypass the journal even so (`writer.py`). A change of route costs one sync of every log. So a
+route keeps what it has saved as a *lead*, and is left only when that is used up.
 """
 
 from typing import Final, final
+
+from barnabas.ports import Executor
 
 LONE_BYTES: Final = 64 << 10
 LIGHT_BYTES: Final = 192 << 10
@@ -34,32 +37,26 @@ SWITCH_BYTES: Final = 16 << 20
 
 @final
 class Route:
-    """The route of one log directory. It is pure: sizes come in, and a choice goes out."""
+    """The route of a directory's logs in one mode. It is pure: sizes come in, and a choice goes out."""
 
     __slots__ = (
         "_lead",
         "_longest_lead",
         "_syncs",
-        "cold",
         "files",
-        "gathering",
         "journal",
         "light_bytes",
         "period",
-        "storing",
+        "synced",
     )
 
-    def __init__(self) -> None:
+    def __init__(self, synced: bool) -> None:
+        #: Whether the logs are synced, or else in page-cache mode.
+        self.synced = synced
         #: Whether new batches go to the journal.
         self.journal = False
         #: The number of the present *period*, which is the time between the starts of two syncs.
         self.period = 0
-        #: Whether a job is copying journaled batches to the directory's segments.
-        self.storing = False
-        #: Whether the last such job was so slow that it must have read the ends of its files.
-        self.cold = False
-        #: The jobs that write to several logs in page-cache mode. Further batches gather meanwhile.
-        self.gathering = 0
         #: `LIGHT_BYTES`, unless a test has changed it.
         self.light_bytes = LIGHT_BYTES
         #: The logs that have been written in this period.
@@ -78,21 +75,17 @@ class Route:
             self.period += 1
             self.files, self._syncs = 0, syncs
 
-    def end_gathering(self) -> None:
-        """Note the end of a job that `gathering` counts."""
-        self.gathering -= 1
-
     def take(self, journal: bool) -> None:
         """Take a route whatever the rule says, for a trial or because a config has pinned it."""
         self.journal, self._lead = journal, SWITCH_BYTES
 
-    def weigh(self, nbytes: int, files: int, file_bytes: int, synced: bool) -> None:
+    def weigh(self, nbytes: int, files: int, file_bytes: int) -> None:
         """Choose the route for `nbytes` of new batches, which add `files` logs to this period."""
-        if not synced:
+        if not self.synced:
             file_bytes = min(WRITE_BYTES, self.light_bytes)
-        before = self._worth(file_bytes, synced)
+        before = self._worth(file_bytes)
         self.files += files
-        saved = self._worth(file_bytes, synced) - before - nbytes
+        saved = self._worth(file_bytes) - before - nbytes
         self._lead += saved if self.journal else -saved
         if self._lead < 0:
             self.journal, self._lead = not self.journal, -self._lead
@@ -101,10 +94,34 @@ class Route:
                 # enough lead that this alone does not switch the route back.
                 self._lead += max(0, self.files - 2) * file_bytes
 
-    def _worth(self, file_bytes: int, synced: bool) -> int:
+    def _worth(self, file_bytes: int) -> int:
         """The bytes that the journal may write a second time, to spare this period's files."""
-        if not (synced and self.files):
+        if not (self.synced and self.files):
             return max(0, self.files - 1) * file_bytes
         if self.files == 1:
             return min(LONE_BYTES, self.light_bytes)
         return max(self.light_bytes, file_bytes) + (self.files - 2) * file_bytes
+
+
+@final
+class Routes:
+    """The two routes of one log directory, and the jobs that write to its segments in turn."""
+
+    __slots__ = ("cached", "cold", "gatherer", "gathering", "latest", "storing", "synced")
+
+    def __init__(self) -> None:
+        self.synced, self.cached = Route(True), Route(False)
+        #: The one that had the last batches.
+        self.latest = self.synced
+        #: Whether a job is copying journaled batches to the segments.
+        self.storing = False
+        #: Whether the last such job was so slow that it must have read the ends of its files.
+        self.cold = False
+        #: Whether a job is writing what has gathered in page-cache mode.
+        self.gathering = False
+        #: It runs those jobs alone, so that their acknowledgements never queue behind a sync.
+        self.gatherer: Executor | None = None
+
+    def end_gathering(self) -> None:
+        """Let the next gathered batches be written."""
+        self.gathering = False

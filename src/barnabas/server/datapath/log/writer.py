@@ -15,7 +15,7 @@ The journal (`journaling.py`) takes the batches of all logs in a directory in on
 sync. Rolls and abort markers bypass it, as do topics with `flush.*` configs in page-cache mode.
 Small writes are made on the event loop, because that costs less than the switch to another thread.
 Batches for many logs gather behind the job that is running. For synced logs that job is a sync
-(`sync.defers`), and in page-cache mode it is a write (`Route.gathering`).
+(`sync.defers`), and in page-cache mode it is a write (`Routes.gathering`).
 
 Journaled batches stay in memory, in their log's tail (`tail.py`). The log becomes due (`_due`) for
 a write to its segment when enough bytes have accumulated, when its tail is to be evicted, when a
@@ -50,7 +50,7 @@ from barnabas.server.datapath.log.held import HeldBatch, held_bytes
 from barnabas.server.datapath.log.journaling import Cleared, Journal
 from barnabas.server.datapath.log.log import Log
 from barnabas.server.datapath.log.pending import Pending
-from barnabas.server.datapath.log.route import Route
+from barnabas.server.datapath.log.route import Route, Routes
 from barnabas.server.datapath.log.syncer import DiskQueue, OnFailure, Syncer
 from barnabas.server.datapath.log.tail import Ends, TailCache
 from barnabas.server.log import names
@@ -152,8 +152,8 @@ class LogWriter:
         self._journals: dict[str, Journal] = {}
         #: The largest size of a journal file. A change affects only journals that are started later.
         self.journal_capacity = CAPACITY
-        #: The route of each log directory.
-        self.routes: dict[str, Route] = {}
+        #: The routes of each log directory.
+        self.routes: dict[str, Routes] = {}
         #: True to use the journal wherever that is possible, and False never to use it.
         self.pinned_route: bool | None = None
         self._was_slow = False
@@ -320,10 +320,14 @@ class LogWriter:
             self._write_due()  # so that `_write` knows whether full tails are about to be freed
         left = logs
         while left:
-            directory = left[0].directory
-            here = [log for log in left if log.directory == directory]
-            left = [log for log in left if log.directory != directory]
-            self._write(here, self._choose_route(here), inline=inline)
+            directory, synced = left[0].directory, left[0].syncs
+            here = [log for log in left if log.directory == directory and log.syncs == synced]
+            left = [log for log in left if log.directory != directory or log.syncs != synced]
+            if (routes := self.routes.get(directory)) is None:
+                routes = self.routes[directory] = Routes()
+            route = routes.latest = routes.synced if synced else routes.cached
+            self._weigh(here, route)
+            self._write(here, routes, route, inline=inline)
         if self._due:
             self._write_due()
         if self._overdue_ms or self._was_slow:
@@ -343,12 +347,10 @@ class LogWriter:
         for journal in self._journals.values():
             journal.sync()
 
-    def _choose_route(self, logs: list[Log]) -> Route:
-        """Have the route of one directory's logs weigh their new batches."""
-        directory, synced = logs[0].directory, any(log.syncs for log in logs)
-        route, journal = self.routes.get(directory), self._journals.get(directory)
-        if route is None:
-            route = self.routes[directory] = Route()
+    def _weigh(self, logs: list[Log], route: Route) -> None:
+        """Have a route weigh the new batches of its logs."""
+        directory, synced = logs[0].directory, route.synced
+        journal = self._journals.get(directory)
         disk: DiskQueue = self.syncer.disks[directory]
         if not synced:
             syncs = self.inline_rounds + self.executor_rounds + self.journal_rounds
@@ -365,19 +367,20 @@ class LogWriter:
                 # Count a log as one file until it is synced, even if that takes several rounds.
                 files += log.sync.period < 0 if rounds else log.sync.period != route.period
                 log.sync.period = route.period
-        route.weigh(nbytes, files, disk.trials.file_bytes, synced)
-        wanted: bool | None = disk.trials.wanted if self.pinned_route is None else self.pinned_route
+        route.weigh(nbytes, files, disk.trials.file_bytes)
+        wanted: bool | None = self.pinned_route
+        if wanted is None and synced:
+            wanted = disk.trials.wanted
         if wanted is not None:
             route.take(wanted)
-        return route
 
-    def _write(self, dirty: list[Log], route: Route, *, inline: bool) -> None:
-        """Write the new batches of one directory, as far as running jobs allow."""
-        limit = self.cache.limit * (2 if route.cold and route.storing else 1)
+    def _write(self, dirty: list[Log], routes: Routes, route: Route, *, inline: bool) -> None:
+        """Write the new batches of one route, as far as running jobs allow."""
+        limit = self.cache.limit * (2 if routes.cold and routes.storing else 1)
         journal, room = route.journal and inline, self.cache.size < limit
         # Full tails or a full journal are about to be freed by work that is under way. To write to the
         # segments instead would add a sync of every log, just when the disk is behind.
-        full, ahead = journal and not room and route.storing, False
+        full, ahead = journal and not room and routes.storing, False
         active = self._journals.get(dirty[0].directory) if journal else None
         if active is not None and active.retiring:
             full, ahead = full or not active.fits(_entry_bytes(dirty)), active.ahead
@@ -393,7 +396,7 @@ class LogWriter:
         if logs and journal and room:
             logs = self._write_to_journal(logs)
         if logs:
-            self._write_to_segments(logs, route, inline=inline)
+            self._write_to_segments(logs, routes, inline=inline)
 
     def _write_to_journal(self, logs: list[Log]) -> list[Log]:
         """Write one frame for logs of one directory. Returns those that could not be journaled."""
@@ -489,16 +492,16 @@ class LogWriter:
 
     def _write_due(self) -> None:
         """Start a job for each directory that has due logs, unless it has one running."""
-        for directory, route in list(self.routes.items()):
-            if not route.storing and (work := self._take_due(directory)):
-                route.storing = True
-                ended = partial(self._due_written, route, work, self._now_ns() // _MS)
-                self._submit(work, ended, cold=route.cold)
+        for directory, routes in list(self.routes.items()):
+            if not routes.storing and (work := self._take_due(directory)):
+                routes.storing = True
+                ended = partial(self._due_written, routes, work, self._now_ns() // _MS)
+                self._submit(self._executor, work, ended, cold=routes.cold)
 
-    def _due_written(self, route: Route, work: Writes, began_ms: int) -> None:
+    def _due_written(self, routes: Routes, work: Writes, began_ms: int) -> None:
         nbytes = sum(pieces[-1].end_position - pieces[0].position for _, pieces, _ in work)
         late_ms = self._now_ns() // _MS - began_ms - nbytes // SLOW_BYTES_PER_MS
-        route.storing, route.cold = False, late_ms > COLD_MS * max(len(work), FEW_DUE_LOGS)
+        routes.storing, routes.cold = False, late_ms > COLD_MS * max(len(work), FEW_DUE_LOGS)
 
     def _take_due(self, directory: str) -> Writes:
         """Take the journaled batches of a directory's next few due logs."""
@@ -528,7 +531,7 @@ class LogWriter:
             del self._due[log]
         return work
 
-    def _write_to_segments(self, logs: list[Log], route: Route, *, inline: bool) -> None:
+    def _write_to_segments(self, logs: list[Log], routes: Routes, *, inline: bool) -> None:
         small: list[Log] = []
         heavy: list[Log] = []
         total = 0
@@ -542,24 +545,26 @@ class LogWriter:
             else:
                 heavy.append(log)
         # Without syncs, nothing else lets a log's batches add up to a larger write.
-        gathers = len(small) > 1 and not any(log.syncs for log in logs)
-        if gathers or total > INLINE_BYTES or len(small) > INLINE_LOGS:
+        gathers = len(small) > 1 and not logs[0].syncs
+        gathered: list[Log] = []
+        if total > INLINE_BYTES or len(small) > INLINE_LOGS or (gathers and routes.gathering):
             for log in [log for log in small if log.appender.pending_bytes > LITTLE_BYTES]:
-                log.sync.waits = gathers and route.gathering > 0 and _may_gather(log)
-                (self._dirty if log.sync.waits else heavy).append(log)
+                (gathered if gathers and _may_gather(log) else heavy).append(log)
             small = [log for log in small if log.appender.pending_bytes <= LITTLE_BYTES]
             if len(small) > INLINE_LOGS:
                 heavy += small
                 small = []
         if small:
             self._write_inline(small)
-        if work := [
-            (log, log.appender.take(log.end_offset), _in_order(log))
-            for log in heavy
-            if log.offline is None
-        ]:
-            route.gathering += gathers
-            self._submit(work, route.end_gathering if gathers else None)
+        if work := _take(heavy):
+            self._submit(self._executor, work)
+        if routes.gathering:
+            for log in gathered:
+                log.sync.waits = True
+                self._dirty.append(log)
+        elif work := _take(gathered):
+            routes.gathering, routes.gatherer = True, routes.gatherer or self._executor.dedicated()
+            self._submit(routes.gatherer, work, routes.end_gathering)
 
     def _write_inline(self, logs: list[Log]) -> None:
         self.inline_rounds += 1
@@ -582,7 +587,7 @@ class LogWriter:
                 done.append((log, pieces, False))
         self._written(done)
         if left:
-            self._submit(left)
+            self._submit(self._executor, left)
         self._overdue_ms += self._now_ns() // _MS - began_ms - nbytes // SLOW_BYTES_PER_MS
 
     def _note_time(self) -> None:
@@ -597,9 +602,14 @@ class LogWriter:
         self._was_slow = slow and not self._was_slow
 
     def _submit(
-        self, work: Writes, ended: Callable[[], None] | None = None, *, cold: bool = False
+        self,
+        executor: Executor,
+        work: Writes,
+        ended: Callable[[], None] | None = None,
+        *,
+        cold: bool = False,
     ) -> None:
-        """Write pieces on the executor. `ended` is called before the result is applied."""
+        """Write pieces on `executor`. `ended` is called before the result is applied."""
         self.executor_rounds += 1
         files: dict[str, File] = {}
         count = object()
@@ -624,7 +634,7 @@ class LogWriter:
                 ended()
             self._wrote(work, total, failed, error)
 
-        self._executor.submit(lambda: write_round(self._disk, work, files, cold=cold), wrote)
+        executor.submit(lambda: write_round(self._disk, work, files, cold=cold), wrote)
 
     def _pin(self, piece: Pending, files: dict[str, File]) -> None:
         """Add the files that a piece is written to, and keep them open."""
@@ -684,6 +694,11 @@ def _entry_bytes(logs: list[Log]) -> int:
     for log in logs:
         nbytes += log.entry_bytes
     return nbytes
+
+
+def _take(logs: list[Log]) -> Writes:
+    online = [log for log in logs if log.offline is None]
+    return [(log, log.appender.take(log.end_offset), _in_order(log)) for log in online]
 
 
 def _may_gather(log: Log) -> bool:

@@ -96,8 +96,8 @@ def directories(manager: LogManager, space: Volumes) -> Iterator[str]:
     name = "barnabas_log_directory_route"
     yield head(name, "gauge", "1 for the route that new batches take: journal or segments.")
     for home in manager.live:
-        route = manager.writer.routes.get(home.path)
-        taken = "journal" if route is not None and route.journal else "segments"
+        routes = manager.writer.routes.get(home.path)
+        taken = "journal" if routes is not None and routes.latest.journal else "segments"
         for each in ("journal", "segments"):
             yield f'{name}{{logDirectory={text(home.path)},route="{each}"}} {int(each == taken)}\n'
     clock = manager.checked_clock
