@@ -547,7 +547,7 @@ class LogWriter:
         # Without syncs, nothing else lets a log's batches add up to a larger write.
         gathers = len(small) > 1 and not logs[0].syncs
         gathered: list[Log] = []
-        if total > INLINE_BYTES or len(small) > INLINE_LOGS or (gathers and routes.gathering):
+        if gathers or total > INLINE_BYTES or len(small) > INLINE_LOGS:
             for log in [log for log in small if log.appender.pending_bytes > LITTLE_BYTES]:
                 (gathered if gathers and _may_gather(log) else heavy).append(log)
             small = [log for log in small if log.appender.pending_bytes <= LITTLE_BYTES]
