@@ -535,7 +535,8 @@ class MirrorSource(MirrorConnector):
     def _keep_records(self, topics: Sequence[str]) -> None:
         """Set the source's value where a copy's default would delete records that the source keeps.
 
-        A value that is set on the copy stays, unless it is the one that the source has just left.
+        A value that is set on the copy stays, since a user may have chosen it. But one that equals
+        the source's at the last check was in step with the source, and is kept in step.
         Raises `ConnectError` if the target refuses.
         """
         if self.config["use.defaults.from"] or not topics:

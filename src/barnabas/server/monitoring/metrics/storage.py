@@ -94,7 +94,7 @@ def directories(manager: LogManager, space: Volumes) -> Iterator[str]:
     for home in manager.live:
         yield f"{name}{{logDirectory={text(home.path)}}} {int(home.volume.full)}\n"
     name = "barnabas_log_directory_route"
-    yield head(name, "gauge", "1 for the route that new batches take: journal or segments.")
+    yield head(name, "gauge", "1 for the route of the latest batches: journal or segments.")
     for home in manager.live:
         routes = manager.writer.routes.get(home.path)
         taken = "journal" if routes is not None and routes.latest.journal else "segments"
